@@ -30,9 +30,9 @@ use std::sync::Arc;
 use almandine_catalog::params::Params;
 use almandine_engine::acl;
 use almandine_engine::commands::table;
-use almandine_engine::memory::Counting;
 use almandine_engine::node::{Node, Origin};
-use almandine_engine::open_files;
+use almandine_engine::process::memory::Counting;
+use almandine_engine::process::open_files;
 use almandine_node::actors::config::membership::Membership;
 use tracing::{error, warn};
 
@@ -87,7 +87,7 @@ fn run(start: Start) -> ExitCode {
     if let Err(error) = std::env::set_current_dir(&params.dir) {
         return refuse(&format!("Can't chdir to '{}': {error}", params.dir));
     }
-    let (users, note) = match acl::file::begin(&params, &accounts) {
+    let (users, note) = match acl::file::begin(&params, table::index(), &accounts) {
         Ok(begun) => begun,
         Err(reason) => return refuse(&reason),
     };
@@ -144,7 +144,7 @@ fn run(start: Start) -> ExitCode {
 fn node_of(params: Params, seed: u64, membership: Option<&Membership>) -> Node {
     let place = membership.map(|known| (known.cluster_view(&params), known.is_new()));
     let is_in_group = params.is_in_group();
-    let node = Node::new(params, seed);
+    let node = Node::new(params, table::index(), seed);
     match place {
         Some((cluster_view, is_new)) if is_in_group => node.in_group(cluster_view, is_new),
         Some((cluster_view, is_new)) => node.in_cluster(cluster_view, is_new),

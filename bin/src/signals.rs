@@ -2,14 +2,12 @@
 //! ends, from a person who does not want to wait, ends it at once. SIGHUP opens the log again and looks whether there are new
 //! certificates. The drill ends at once.
 
-use std::io;
-use std::process;
 use std::sync::Arc;
-use std::thread;
+use std::{io, process, thread};
 
 use almandine_catalog::params::{Params, ShutdownOptions};
 use almandine_engine::node::Node;
-use almandine_engine::orders::{Ending, Order, Shutdown};
+use almandine_engine::node::orders::{Ending, Order, Shutdown};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info};

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Actors move messages and bytes. What requests do is the engine's, which they call on the threads of its shards, and whose
-//! orders `actors/tree.rs` hands to whom they concern.
+//! orders `actors/node/orders.rs` hands to whom they concern.
 
 pub mod actors;
 
@@ -24,13 +24,11 @@ use almandine_engine::node::Node;
 use almandine_tls::Credentials;
 use tracing::{error, info};
 
-use crate::actors::Tree;
 use crate::actors::config::membership::Membership;
-use crate::actors::http;
 use crate::actors::listener::Sockets;
 use crate::actors::node::NodeActor;
 use crate::actors::node::transport::Transport;
-use crate::actors::sentinel;
+use crate::actors::{http, sentinel};
 
 /// Runs a node until it is told to stop. `signals` is called on the control thread once the sockets are bound and before
 /// anybody is served; what it returns runs beside the node and may end it, see [`Node::end`].
@@ -61,10 +59,7 @@ pub fn run<S: Future<Output = ()> + 'static>(
     let runner = System::new();
     runner.block_on(async move {
         let signals = signals();
-        let tree = Arc::new(Tree::default());
-        let taker = tree.clone();
-        node.orders.install(move |order| taker.carry_out(order));
-        NodeActor::new(node, tree, (sockets, http), membership, transport).start();
+        NodeActor::new(node, (sockets, http), membership, transport).start();
         actix_rt::spawn(signals);
     });
     Ok(match runner.run_with_code() {

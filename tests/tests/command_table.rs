@@ -134,7 +134,7 @@ fn info_tells_the_same_of_each_command_alone() {
         );
         count += 1;
     }
-    assert_eq!(count, table::count());
+    assert_eq!(count, table::index().count());
 }
 
 /// The file of facts is what the servers say, where their binaries are known.

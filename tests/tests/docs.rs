@@ -124,8 +124,9 @@ fn section_is(page: &str, name: &str, text: &str) {
 
 /// By group: what we have, and what Redis or Valkey have and we have not.
 fn commands() -> String {
-    let ours: Vec<String> = table::ids()
-        .map(|id| id.command().name.to_owned())
+    let ours: Vec<String> = table::index()
+        .ids()
+        .map(|id| table::entry(id).name.to_owned())
         .collect();
     let mut groups: BTreeMap<String, [BTreeSet<String>; 2]> = BTreeMap::new();
     for command in table::all() {

@@ -134,6 +134,54 @@ impl<'a> Args<'a> {
     }
 }
 
+/// A request that outlives the read buffer.
+#[derive(Debug, Clone)]
+pub struct OwnedRequest {
+    buffer: Vec<u8>,
+    spans: Vec<Span>,
+}
+
+impl OwnedRequest {
+    /// Copies the arguments.
+    pub fn copy(args: Args<'_>) -> Self {
+        OwnedRequest::new(args.from(0))
+    }
+
+    /// A request of these arguments.
+    pub fn new<'a>(args: impl ExactSizeIterator<Item = &'a [u8]>) -> Self {
+        let (mut buffer, mut spans) = (Vec::new(), Vec::with_capacity(args.len()));
+        for arg in args {
+            let start = buffer.len() as u32;
+            buffer.extend_from_slice(arg);
+            spans.push(Span {
+                start,
+                end: buffer.len() as u32,
+            });
+        }
+        OwnedRequest { buffer, spans }
+    }
+
+    /// The arguments.
+    pub fn args(&self) -> Args<'_> {
+        Args::new(&self.buffer, &self.spans)
+    }
+
+    /// Bytes it has on the wire as an array of bulk strings.
+    pub fn wire_size(&self) -> usize {
+        let header = |n: usize| 3 + n.checked_ilog10().unwrap_or(0) as usize + 1;
+        let args = self.spans.iter().map(|span| span.range().len());
+        header(self.spans.len())
+            + args
+                .map(|length| header(length) + length + 2)
+                .sum::<usize>()
+    }
+
+    /// Bytes it holds.
+    pub fn memory(&self) -> usize {
+        self.buffer.len() + self.spans.len() * size_of::<Span>()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use almandine_protocol::{Batch, Limits, Parser, write_request};

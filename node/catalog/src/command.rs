@@ -68,6 +68,9 @@ pub enum Run<H: 'static> {
     ContainerOr(H, &'static [Command<H>]),
 }
 
+/// A table entry without its handler.
+pub type Description = Command<()>;
+
 impl<H: Copy> Command<H> {
     /// What most entries have in common: `..Command::PLAIN` ends them.
     pub const PLAIN: Self = Command {

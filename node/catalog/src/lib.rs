@@ -3,7 +3,8 @@
 //! ```text
 //!   command.rs   the vocabulary of a table entry: flags, key specs, categories
 //!   args.rs      the arguments of a request          keys.rs     which of them are keys
-//!   databases.rs which databases a request is about
+//!   index.rs     commands by name and by number      databases.rs which databases a request is about
+//!   channels.rs  the kinds of subscription           conditions.rs the conditions of EXEC
 //!   docs.rs      the synopsis language, COMMAND DOCS  renames.rs  `rename-command`
 //!   fault.rs     what a command may be refused with   events.rs   classes of keyspace events
 //!   params/      every parameter: values, files, layers
@@ -13,21 +14,25 @@
 //! run them.
 
 mod args;
+pub mod channels;
 mod command;
+pub mod conditions;
 pub mod databases;
 pub mod docs;
 pub mod events;
 mod fault;
+pub mod index;
 pub mod keys;
 pub mod params;
 mod renames;
 
-pub use args::Args;
+pub use args::{Args, OwnedRequest};
 pub use command::{
-    Acl, Begin, Channels, Command, Deprecated, Find, Flags, Group, KeyFlags, KeySpec, Note, Run,
-    Secrets, Traits,
+    Acl, Begin, Channels, Command, Deprecated, Description, Find, Flags, Group, KeyFlags, KeySpec,
+    Note, Run, Secrets, Traits,
 };
 pub use fault::Fault;
+pub use index::{CommandId, CommandIndex};
 pub use renames::{CommandNames, Renames};
 
 /// The version of Almandine.

@@ -5,43 +5,31 @@
 //!                  │ changes
 //!                  └──▶ journal/ ──▶ whoever writes files and feeds replicas
 //!
-//!   node.rs         what all threads share            orders.rs      what others are to do
-//!   acl/            who may do what                   cluster_errors.rs  replies for what the cluster refuses
-//!   clients.rs      the connections                   session.rs     what one is in the middle of
-//!   pubsub.rs       who listens to what               pause.rs       whose commands wait
-//!   cluster.rs      the node's place in a cluster     replication/   its primary and its replicas
-//!   quarantine/     what only a deposed primary had   saving.rs      what is known of the files
-//!   stats/          what is counted                   memory.rs      what is allocated
-//!   report/         all that the node tells of itself monitoring/    the same for browsers and Prometheus
-//!   sentinel/       who leads the node's group, for clients of Redis Sentinel
+//!   sentinel/     who leads the group, for clients of Sentinel    monitoring/   the report for browsers and Prometheus
+//!   report/       all that the node tells of itself               node/         what all threads share; orders to the actors
+//!   others/       who waits, watches and listens                  cluster/      the node's place in a cluster
+//!   scripting/    scripts and functions                           stats/        what is counted
+//!   clients/      the connections and their sessions              quarantine/   what only a deposed primary had
+//!   replication/  its primary and its replicas                    acl/          who may do what
+//!   process/      time, memory, file descriptors
 //! ```
 //!
 //! Architecture invariant: the engine has no socket, no thread and no actor. It is called, and hands out replies, parcels for
-//! other connections, and [orders](orders::Order).
+//! other connections, and [orders](node::orders::Order).
 
 pub mod acl;
-pub mod bus_counters;
 pub mod clients;
 pub mod cluster;
-pub mod cluster_errors;
 pub mod commands;
 pub mod journal;
-pub mod lazyfree;
-pub mod memory;
-pub mod moment;
 pub mod monitoring;
 pub mod node;
-pub mod open_files;
-pub mod orders;
-pub mod pause;
-pub mod pubsub;
+pub mod others;
+pub mod process;
 pub mod quarantine;
 pub mod replication;
 pub mod report;
-pub mod saving;
 pub mod scripting;
 pub mod sentinel;
-pub mod session;
 pub mod shard;
-pub mod spread;
 pub mod stats;

@@ -2,7 +2,7 @@
 
 use std::alloc::System;
 
-use almandine_engine::memory::{Counting, used};
+use almandine_engine::process::memory::{Counting, used};
 use almandine_storage::list::End;
 use almandine_storage::{Db, Layout, Rng, Thresholds, Ttl};
 

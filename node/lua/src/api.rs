@@ -5,11 +5,11 @@ use std::ffi::c_int;
 use almandine_protocol::{Version, number};
 use mlua::ffi;
 
-use crate::errors::{push_error, raise};
-use crate::exchange::{Exchange, LogLevel, Names};
-use crate::machine::{Dialect, Step};
-use crate::raw::{self, Function, State};
-use crate::to_lua;
+use crate::vm::errors::{push_error, raise};
+use crate::vm::exchange::{Dialect, Exchange, LogLevel, Names, Step, set_function};
+use crate::vm::interrupt::killed;
+use crate::vm::raw::{Function, State};
+use crate::vm::{raw, to_lua};
 
 /// What all scripts and functions have.
 const FUNCTIONS: [(&[u8], Function); 9] = [
@@ -114,24 +114,6 @@ fn version_number(version: &str) -> f64 {
     parts.fold(0.0, |number, part: u8| number * 256.0 + f64::from(part))
 }
 
-/// Sets a function of the table on top of the stack that knows the exchange.
-///
-/// # Safety
-/// The exchange outlives the machine.
-pub(crate) unsafe fn set_function(
-    state: State,
-    exchange: *mut Exchange,
-    name: &[u8],
-    function: Function,
-) {
-    // SAFETY: the closure takes the pointer off the stack.
-    unsafe {
-        ffi::lua_pushlightuserdata(state, exchange.cast());
-        ffi::lua_pushcclosure(state, function, 1);
-        raw::set(state, -2, name);
-    }
-}
-
 unsafe fn set_number(state: State, name: &[u8], n: f64) {
     // SAFETY: a number goes into the table on top.
     unsafe {
@@ -178,14 +160,6 @@ unsafe fn run_command(state: State) -> bool {
             return false;
         }
         !is_error
-    }
-}
-
-/// The reason that a script hears which is ended from outside.
-pub(crate) fn killed(dialect: Dialect) -> &'static str {
-    match dialect {
-        Dialect::Scripts => "Script killed by user with SCRIPT KILL...",
-        Dialect::Functions => "Script killed by user with FUNCTION KILL...",
     }
 }
 

@@ -4,10 +4,10 @@ use std::ffi::c_int;
 
 use mlua::ffi;
 
-use crate::errors::raise;
-use crate::exchange::{Declared, Exchange};
-use crate::machine::Chunk;
-use crate::raw::{self, State};
+use crate::vm::errors::raise;
+use crate::vm::exchange::{Chunk, Declared, Exchange};
+use crate::vm::raw;
+use crate::vm::raw::State;
 
 /// Names of libraries and functions are of letters, digits and underscores.
 const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
@@ -144,7 +144,7 @@ unsafe fn declare(state: State, handle: c_int) -> Result<(), &'static str> {
         }
         declared.push(Declared {
             name: name.to_vec(),
-            chunk: Chunk::of(handle),
+            chunk: Chunk(handle),
             description: raw::string(state, 4).map(<[u8]>::to_vec),
             flags,
         });

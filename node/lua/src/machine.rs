@@ -12,11 +12,15 @@ use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use mlua::{Lua, LuaOptions, StdLib, ffi};
 
-use crate::exchange::{ALL_COPIES, Declared, Exchange, LogLevel, Names, Order, Request};
 use crate::library::cjson;
 use crate::library::guards::COMPILED;
-use crate::raw::{self, State};
-use crate::{api, errors, from_lua, sandbox};
+use crate::sandbox;
+use crate::vm::exchange::{
+    ALL_COPIES, Chunk, Declared, Dialect, Exchange, Names, Order, Request, Step,
+};
+use crate::vm::interrupt::watch;
+use crate::vm::raw::State;
+use crate::vm::{errors, from_lua, raw};
 
 /// The stack of a machine, bytes: address space, of which the system gives what is touched.
 const STACK: usize = 16 << 20;
@@ -27,40 +31,6 @@ const INSTRUCTIONS: c_int = 1_000;
 const LOADING_MAX: Duration = Duration::from_millis(500);
 /// Buffers that have grown beyond this are given back, bytes.
 const KEPT: usize = 1 << 20;
-
-/// Which of the two kinds of programs a machine runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dialect {
-    /// EVAL: `KEYS` and `ARGV` are globals.
-    Scripts,
-    /// FCALL: keys and arguments are those of a function, which a library has declared.
-    Functions,
-}
-
-/// Why [`Machine::resume`] came back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
-    /// The command in [`Machine::request`] is to be run; its reply goes to [`Machine::reply`].
-    Command,
-    /// Whether the user may run [`Machine::request`]: `:1`, `:0` or an error go to [`Machine::reply`].
-    Permission,
-    /// [`Machine::text`] is to be logged.
-    Log(LogLevel),
-    /// The time is up; the script may go on or be killed.
-    Pause,
-    /// The script has ended, see [`Machine::result`].
-    Done,
-}
-
-/// Something compiled.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Chunk(i32);
-
-impl Chunk {
-    pub(crate) fn of(handle: i32) -> Self {
-        Chunk(handle)
-    }
-}
 
 /// Why something could not be compiled or loaded, for the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -506,51 +476,5 @@ unsafe fn load(state: State, exchange: *mut Exchange) {
         ffi::lua_pop(state, 1);
         (*exchange).has_failed = true;
         errors::describe(state, &mut *exchange);
-    }
-}
-
-/// Called after every so many instructions.
-unsafe extern "C-unwind" fn watch(state: State, _: *mut ffi::lua_Debug) {
-    // SAFETY: no reference to the exchange is held while the script rests.
-    unsafe {
-        let exchange: *mut Exchange = Exchange::of_machine(state);
-        if must_end(exchange) {
-            end(state, exchange);
-        }
-    }
-}
-
-/// Lets the script rest if its time is up, and says whether it must end. Whoever takes long asks now and then.
-///
-/// # Safety
-/// As for [`Exchange::stop`].
-pub(crate) unsafe fn must_end(exchange: *mut Exchange) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let until = (*exchange).until;
-        let is_late = until.is_some_and(|until| Instant::now() >= until);
-        if is_late && (*exchange).declared.is_some() {
-            return true;
-        }
-        if is_late && !(*exchange).is_killed {
-            Exchange::stop(exchange, Step::Pause);
-        }
-        (*exchange).is_killed
-    }
-}
-
-/// Ends a script that must end.
-///
-/// # Safety
-/// As for [`errors::raise`].
-pub(crate) unsafe fn end(state: State, exchange: *mut Exchange) -> ! {
-    // SAFETY: the caller's promise.
-    unsafe {
-        if !(*exchange).is_killed {
-            errors::raise(state, "FUNCTION LOAD timeout");
-        }
-        // From here on every line asks, so that the script cannot catch the error and go on.
-        ffi::lua_sethook(state, Some(watch), ffi::LUA_MASKLINE, 0);
-        errors::raise(state, api::killed((*exchange).dialect))
     }
 }

@@ -9,10 +9,10 @@ use std::ffi::{c_int, c_void};
 
 use mlua::ffi;
 
-use crate::errors::push_error;
-use crate::exchange::{Exchange, Names};
-use crate::machine::Dialect;
-use crate::raw::{self, Function, State};
+use crate::vm::errors::push_error;
+use crate::vm::exchange::{Dialect, Exchange, Names};
+use crate::vm::raw;
+use crate::vm::raw::{Function, State, call_guarded};
 use crate::{api, library};
 
 /// What scripts get of Lua's own globals as it is.
@@ -258,20 +258,6 @@ unsafe fn guard(state: State, globals: c_int, library: &[u8], name: &[u8], guard
         ffi::lua_pushcclosure(state, guarding, 1);
         raw::set(state, place, name);
         ffi::lua_pop(state, 1);
-    }
-}
-
-/// Calls the function that a guard stands before, in the same frame: its errors name the script's line.
-///
-/// # Safety
-/// The function was made by [`guard`] and needs no upvalue of its own.
-pub(crate) unsafe fn call_guarded(state: State) -> c_int {
-    // SAFETY: the caller's promise.
-    unsafe {
-        match ffi::lua_tocfunction(state, ffi::lua_upvalueindex(1)) {
-            Some(function) => function(state),
-            None => 0,
-        }
     }
 }
 

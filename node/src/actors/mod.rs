@@ -1,4 +1,5 @@
-//! The tree of actors. `NodeActor` starts the others in order and hears when one of them dies.
+//! The tree of actors. `NodeActor` starts the others in order and hears when one of them dies. An actor names only
+//! those below it in the order of `docs/architecture.md`; what it tells upwards it defines itself and sends to a `Recipient`.
 //!
 //! | actor | thread | owns | if it dies |
 //! |---|---|---|---|
@@ -40,7 +41,4 @@ pub mod replication;
 pub mod sentinel;
 pub mod shard;
 mod stream;
-mod tree;
 pub mod vault;
-
-pub use tree::Tree;

@@ -14,15 +14,6 @@ impl Listpack {
 
     /// Adds elements at the end, as one edit.
     pub(crate) fn push_all<'a>(&mut self, elements: impl Iterator<Item = StrRef<'a>>) {
-        self.insert_all(None, elements);
-    }
-
-    /// Adds elements before `at`, or at the end, as one edit.
-    pub(crate) fn insert_all<'a>(
-        &mut self,
-        at: Option<At>,
-        elements: impl Iterator<Item = StrRef<'a>>,
-    ) {
         let (mut bytes, mut count) = (Encoded::default(), 0_u16);
         for element in elements {
             match element {
@@ -31,7 +22,7 @@ impl Listpack {
             }
             count = count.saturating_add(1);
         }
-        let place = at.map_or(self.bytes().len() - 1, |at| at.0);
+        let place = self.bytes().len() - 1;
         self.0.splice(place..place, bytes.as_slice());
         self.count(count);
     }

@@ -425,8 +425,8 @@ mod tests {
             Group::Connection,
             Group::Scripting,
         ];
-        for id in table::ids() {
-            let command = id.command();
+        for id in table::index().ids() {
+            let command = table::entry(id);
             if !groups.contains(&command.group) || !command.subcommands().is_empty() {
                 continue;
             }

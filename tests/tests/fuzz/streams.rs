@@ -8,15 +8,14 @@ use std::time::Instant;
 
 use almandine_catalog::params::Params;
 use almandine_engine::commands::table;
-use almandine_engine::moment::Moment;
 use almandine_engine::node::Node;
+use almandine_engine::process::moment::Moment;
 use almandine_engine::replication::{CopyEnd, STREAM_LIMITS};
 use almandine_engine::shard::{Requests, Shard};
 use almandine_protocol::{Batch, Parser, write_request};
 
-use crate::Dice;
 use crate::allocations::allocated;
-use crate::inputs;
+use crate::{Dice, inputs};
 
 const NOW_MS: i64 = 1_000_000_000_000;
 
@@ -30,7 +29,7 @@ struct Replica {
 
 impl Replica {
     fn new(seed: u64) -> Replica {
-        let node = Arc::new(Node::new(Params::default(), seed));
+        let node = Arc::new(Node::new(Params::default(), table::index(), seed));
         node.replication.follow("127.0.0.1", 1, 0);
         node.journal.turn_on();
         Replica {

@@ -2,9 +2,9 @@
 
 use almandine_catalog::params::Params;
 use almandine_engine::acl::{Reader, file};
+use almandine_engine::commands::table;
 
-use crate::Dice;
-use crate::inputs;
+use crate::{Dice, inputs};
 
 const WORDS: &[&str] = &[
     "user",
@@ -74,12 +74,12 @@ fn any_acl_file_is_read_or_refused() {
     for seed in inputs(20_000) {
         let mut dice = Dice::new(seed);
         let text = text(&mut dice);
-        let Ok(book) = file::read_text(&params, &text) else {
+        let Ok(book) = file::read_text(&params, table::index(), &text) else {
             continue;
         };
         read_files += 1;
         let lines: Vec<Vec<u8>> = book.lines(Reader::File).collect();
-        let again = file::read_text(&params, &lines.join(&b'\n'));
+        let again = file::read_text(&params, table::index(), &lines.join(&b'\n'));
         let again = again.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         assert_eq!(
             again.digest(),

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use almandine_catalog::CommandIndex;
 use almandine_catalog::params::Params;
 
 use super::Reason;
@@ -30,8 +31,8 @@ struct Denied {
 
 impl Accounts {
     /// Only the default user.
-    pub fn new(params: &Params) -> Self {
-        Accounts::of(AclSnapshot::new(params))
+    pub fn new(params: &Params, commands: &'static CommandIndex) -> Self {
+        Accounts::of(AclSnapshot::new(params, commands))
     }
 
     /// These.

@@ -1,8 +1,7 @@
 //! Which channels a set of rules allows.
 
+use almandine_catalog::channels::Kind;
 use almandine_storage::glob;
-
-use crate::pubsub::Kind;
 
 /// See the module.
 #[derive(Debug, Clone, Default)]

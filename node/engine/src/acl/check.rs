@@ -1,18 +1,17 @@
 //! Whether a user may have a request run.
 
+use almandine_catalog::channels::Kind;
 use almandine_catalog::databases::{self, Database};
-use almandine_catalog::{Args, Channels as Places, Fault, keys};
+use almandine_catalog::{
+    Args, Channels as Places, Command, CommandId, Description, Fault, OwnedRequest, conditions,
+    keys,
+};
 
 use super::databases::Databases;
 use super::decisions::Decisions;
 use super::keys::Rights;
 use super::selector::Selector;
 use super::user::User;
-use crate::commands::Command;
-use crate::commands::table::{self, CommandId};
-use crate::commands::transactions::condition_keys;
-use crate::pubsub::Kind;
-use crate::session::OwnedRequest;
 
 /// What somebody wants.
 #[derive(Debug, Clone, Copy)]
@@ -56,7 +55,9 @@ impl User {
     /// What is forbidden.
     #[inline]
     pub fn check(&self, request: &Request<'_>) -> Result<(), Denial> {
-        let decisions = self.decisions.get_or_init(|| Decisions::new(&self.all));
+        let decisions = self
+            .decisions
+            .get_or_init(|| Decisions::new(self.commands(), &self.all));
         match decisions.allow(&self.all, request.id, request.args) {
             true => Ok(()),
             false => self.check_selectors(request),
@@ -78,7 +79,7 @@ impl User {
     /// Whether it may have a request of these words run, which names no key.
     pub fn may_call(&self, words: &[&[u8]]) -> bool {
         let request = OwnedRequest::new(words.iter().copied());
-        table::resolve(request.args()).is_ok_and(|id| {
+        self.commands().resolve(request.args()).is_ok_and(|id| {
             let request = Request {
                 id,
                 args: request.args(),
@@ -98,7 +99,7 @@ impl User {
     }
 
     /// The error of a request that is refused.
-    pub fn refusal(&self, denial: Denial, command: &Command) -> Fault {
+    pub fn refusal<H>(&self, denial: Denial, command: &Command<H>) -> Fault {
         match denial.reason {
             Reason::Command => {
                 let end = format!(" has no permissions to run the '{}' command", command.name);
@@ -114,7 +115,7 @@ impl User {
 impl Selector {
     fn check(&self, request: &Request<'_>) -> Result<(), Denial> {
         let Request { id, args, .. } = *request;
-        let command = id.command();
+        let command = &self.commands.index[id];
         if self.databases != Databases::All {
             self.check_databases(command, request)?;
         }
@@ -133,7 +134,7 @@ impl Selector {
             });
             // EXEC has keys in its conditions alone, which the table cannot say.
             if command.runs_transaction() {
-                let mut keys = condition_keys(args);
+                let mut keys = conditions::keys(args);
                 let unseen = keys.find(|(_, key)| !self.keys.allow(key, Rights::READ));
                 forbidden = forbidden.or(unseen.map(|(at, _)| at));
             }
@@ -148,7 +149,7 @@ impl Selector {
     }
 
     #[cold]
-    fn check_databases(&self, command: &Command, request: &Request<'_>) -> Result<(), Denial> {
+    fn check_databases(&self, command: &Description, request: &Request<'_>) -> Result<(), Denial> {
         let is_allowed = |db: usize| u32::try_from(db).is_ok_and(|db| self.databases.allow(db));
         let mut forbidden = None;
         databases::each(command, request.args, |database| {

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use almandine_catalog::{Acl, Args, Flags};
+use almandine_catalog::{Acl, Args, CommandId, CommandIndex, Flags};
 
 use super::RuleError;
-use crate::commands::table::{self, CommandId};
 
 /// See the module.
 #[derive(Debug, Clone)]
 pub(super) struct Commands {
+    /// All that there are.
+    pub(super) index: &'static CommandIndex,
     /// A bit for each number of a command.
     bits: Vec<u64>,
     /// Whether the rules begin with `+@all`, else with `-@all`.
@@ -22,9 +23,10 @@ pub(super) struct Commands {
 
 impl Commands {
     /// Allows nothing.
-    pub(super) fn none() -> Self {
+    pub(super) fn none(index: &'static CommandIndex) -> Self {
         Commands {
-            bits: vec![0; table::count().div_ceil(64)],
+            index,
+            bits: vec![0; index.count().div_ceil(64)],
             begins_with_all: false,
             rules: Vec::new(),
             first_arguments: BTreeMap::new(),
@@ -33,16 +35,18 @@ impl Commands {
 
     /// `+@all` or `-@all`: forgets all other rules.
     pub(super) fn set_all(&mut self, is_allowed: bool) {
-        *self = Commands::none();
+        *self = Commands::none(self.index);
         self.begins_with_all = is_allowed;
         if is_allowed {
-            table::ids().for_each(|id| self.set_bit(id, true));
+            for id in self.index.ids() {
+                self.set_bit(id, true);
+            }
         }
     }
 
     /// Whether nothing is forbidden.
     pub(super) fn allows_all(&self) -> bool {
-        self.begins_with_all && table::ids().all(|id| self.has(id))
+        self.begins_with_all && self.index.ids().all(|id| self.has(id))
     }
 
     /// Whether a request for `id` is allowed, whatever it is about. Who may not log in could do nothing.
@@ -58,21 +62,24 @@ impl Commands {
             let first = args.get(1)?;
             Some(words.iter().any(|word| first.eq_ignore_ascii_case(word)))
         };
-        id.command().flags.contains(Flags::NO_AUTH) || is_known().unwrap_or(false)
+        self.index[id].flags.contains(Flags::NO_AUTH) || is_known().unwrap_or(false)
     }
 
     /// `+name`, `-name`, `+container|subcommand` or `+name|first-argument`.
     pub(super) fn set(&mut self, name: &[u8], is_allowed: bool) -> Result<(), RuleError> {
         if let (true, Some(bar)) = (is_allowed, name.iter().rposition(|byte| *byte == b'|')) {
-            let command = table::find_own(&name[..bar]).ok_or(RuleError::Unknown)?;
-            if command.command().name.contains('|') {
+            let command = self
+                .index
+                .find_own(&name[..bar])
+                .ok_or(RuleError::Unknown)?;
+            if self.index[command].name.contains('|') {
                 return Err(RuleError::FirstArgumentOfSubcommand);
             }
             let first = name[bar + 1..].to_ascii_lowercase();
             if first.is_empty() {
                 return Err(RuleError::Syntax);
             }
-            if command.command().subcommands().is_empty() {
+            if self.index[command].subcommands().is_empty() {
                 let known = self.first_arguments.entry(command).or_default();
                 if !known.contains(&first) {
                     known.push(first);
@@ -81,17 +88,17 @@ impl Commands {
                 return Ok(());
             }
         }
-        let id = table::find_own(name).ok_or(RuleError::Unknown)?;
+        let id = self.index.find_own(name).ok_or(RuleError::Unknown)?;
         self.set_with_subcommands(id, is_allowed);
-        self.note(id.command().name, is_allowed);
+        self.note(self.index[id].name, is_allowed);
         Ok(())
     }
 
     /// `+@category` or `-@category`.
     pub(super) fn set_category(&mut self, name: &[u8], is_allowed: bool) -> Result<(), RuleError> {
         let category = Acl::named(name).ok_or(RuleError::Unknown)?;
-        for id in table::ids() {
-            if id.command().categories().contains(category) {
+        for id in self.index.ids() {
+            if self.index[id].categories().contains(category) {
                 self.set_with_subcommands(id, is_allowed);
             }
         }
@@ -126,8 +133,10 @@ impl Commands {
     fn set_with_subcommands(&mut self, id: CommandId, is_allowed: bool) {
         self.set_bit(id, is_allowed);
         self.first_arguments.remove(&id);
-        if !id.command().subcommands().is_empty() {
-            table::subcommands(id).for_each(|id| self.set_bit(id, is_allowed));
+        if !self.index[id].subcommands().is_empty() {
+            for id in self.index.subcommands(id) {
+                self.set_bit(id, is_allowed);
+            }
         }
     }
 

@@ -3,12 +3,11 @@
 
 use std::sync::Arc;
 
-use almandine_catalog::{Args, Channels, keys};
+use almandine_catalog::{Args, Channels, CommandId, CommandIndex, keys};
 
 use super::databases::Databases;
 use super::keys::Rights;
 use super::selector::Selector;
-use crate::commands::table::{self, CommandId};
 
 /// One for each number of a command.
 #[derive(Debug, Clone)]
@@ -26,8 +25,8 @@ enum Decision {
 }
 
 impl Decisions {
-    pub(super) fn new(selectors: &[Arc<Selector>]) -> Self {
-        Decisions(table::ids().map(|id| decide(id, selectors)).collect())
+    pub(super) fn new(commands: &CommandIndex, selectors: &[Arc<Selector>]) -> Self {
+        Decisions(commands.ids().map(|id| decide(id, selectors)).collect())
     }
 
     /// Whether a request is certainly allowed by one of the same selectors. One that is not may be allowed all the same.
@@ -56,7 +55,7 @@ fn decide(id: CommandId, selectors: &[Arc<Selector>]) -> Decision {
 }
 
 fn decide_by(id: CommandId, number: u8, selector: &Selector) -> Decision {
-    let command = id.command();
+    let command = &selector.commands.index[id];
     let is_settled = selector.databases == Databases::All
         && selector.commands.has(id)
         && (selector.channels.are_all || command.channels == Channels::None);

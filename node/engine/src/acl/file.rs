@@ -6,6 +6,7 @@ use std::fmt::Write;
 use std::path::Path;
 use std::{fs, io};
 
+use almandine_catalog::CommandIndex;
 use almandine_catalog::params::conf::{self, ConfError, Place};
 use almandine_catalog::params::layers::Account;
 use almandine_catalog::params::orders::AccountKind;
@@ -26,10 +27,11 @@ const RIGHTS: u32 = 0o600;
 /// What is wrong, for people.
 pub fn begin(
     params: &Params,
+    commands: &'static CommandIndex,
     accounts: &[Account],
 ) -> Result<(AclSnapshot, Option<String>), String> {
     if params.aclfile.is_empty() {
-        return configured(params, accounts).map(|acl| (acl, None));
+        return configured(params, commands, accounts).map(|acl| (acl, None));
     }
     if !accounts.is_empty() {
         return Err(
@@ -37,7 +39,8 @@ pub fn begin(
                 .to_owned(),
         );
     }
-    let acl = read(params).map_err(|errors| format!("the ACL file is not taken: {errors}"))?;
+    let acl =
+        read(params, commands).map_err(|errors| format!("the ACL file is not taken: {errors}"))?;
     let note = (!is_of_requirepass(&acl, params)).then(|| {
         "the default user of the ACL file does not take the password of requirepass: the file counts".to_owned()
     });
@@ -53,8 +56,15 @@ fn is_of_requirepass(acl: &AclSnapshot, params: &Params) -> bool {
 }
 
 /// The users of the configuration.
-fn configured(params: &Params, accounts: &[Account]) -> Result<AclSnapshot, String> {
-    let (mut acl, defaults) = (AclSnapshot::new(params), Defaults::of(params));
+fn configured(
+    params: &Params,
+    commands: &'static CommandIndex,
+    accounts: &[Account],
+) -> Result<AclSnapshot, String> {
+    let (mut acl, defaults) = (
+        AclSnapshot::new(params, commands),
+        Defaults::of(params, commands),
+    );
     for kind in [AccountKind::Role, AccountKind::User] {
         for account in accounts.iter().filter(|account| account.kind == kind) {
             let added = add(&mut acl, kind, &account.words, defaults);
@@ -119,25 +129,29 @@ fn in_place(account: &Account, reason: &str) -> String {
 ///
 /// # Errors
 /// All that is wrong with it, in Redis's words.
-pub fn read(params: &Params) -> Result<AclSnapshot, String> {
+pub fn read(params: &Params, commands: &'static CommandIndex) -> Result<AclSnapshot, String> {
     let name = &params.aclfile;
     let bytes = conf::read_whole(Path::new(name)).map_err(|error| {
         let error = error.to_string();
         let reason = error.split(" (os error").next().unwrap_or_default();
         format!("Error loading ACLs, opening file '{name}': {reason}")
     })?;
-    read_text(params, &bytes)
+    read_text(params, commands, &bytes)
 }
 
 /// The same for the text of such a file.
 ///
 /// # Errors
 /// As [`read`].
-pub fn read_text(params: &Params, bytes: &[u8]) -> Result<AclSnapshot, String> {
+pub fn read_text(
+    params: &Params,
+    commands: &'static CommandIndex,
+    bytes: &[u8],
+) -> Result<AclSnapshot, String> {
     let mut reader = FileReader {
         name: &params.aclfile,
-        acl: AclSnapshot::new(params),
-        defaults: Defaults::of(params),
+        acl: AclSnapshot::new(params, commands),
+        defaults: Defaults::of(params, commands),
         errors: Vec::new(),
     };
     match text::decoded(bytes) {
@@ -289,6 +303,7 @@ pub fn save(params: &Params, acl: &AclSnapshot) -> io::Result<()> {
 pub fn rewrite_configuration(
     path: &Path,
     params: &Params,
+    commands: &'static CommandIndex,
     acl: &AclSnapshot,
     extent: rewrite::Extent,
 ) -> io::Result<()> {
@@ -304,7 +319,7 @@ pub fn rewrite_configuration(
         true => Vec::new(),
         false => acl.lines(Reader::File).collect(),
     };
-    let implied = AclSnapshot::new(&params);
+    let implied = AclSnapshot::new(&params, commands);
     let implied = implied
         .user(DEFAULT_USER)
         .map(|user| user.line(Reader::File));
@@ -315,7 +330,7 @@ pub fn rewrite_configuration(
     let accounts = rewrite::Accounts {
         told: told.collect(),
         find: &|words| {
-            let said = said(acl, &params, words)?;
+            let said = said(acl, &params, commands, words)?;
             lines.iter().position(|line| *line == said)
         },
     };
@@ -335,11 +350,16 @@ fn quoted(line: &[u8]) -> Vec<u8> {
 }
 
 /// What a line of the configuration file makes of a new user or role, as we would write it.
-fn said(acl: &AclSnapshot, params: &Params, words: &[Vec<u8>]) -> Option<Vec<u8>> {
+fn said(
+    acl: &AclSnapshot,
+    params: &Params,
+    commands: &'static CommandIndex,
+    words: &[Vec<u8>],
+) -> Option<Vec<u8>> {
     let (word, words) = words.split_first()?;
-    let (name, defaults) = (words.first()?, Defaults::of(params));
+    let (name, defaults) = (words.first()?, Defaults::of(params, commands));
     if word.eq_ignore_ascii_case(b"role") {
-        let mut alone = AclSnapshot::new(params);
+        let mut alone = AclSnapshot::new(params, commands);
         add(&mut alone, AccountKind::Role, words, defaults).ok()?;
         return alone.role(name).map(|role| role.line(Reader::File));
     }
@@ -352,6 +372,7 @@ fn said(acl: &AclSnapshot, params: &Params, words: &[Vec<u8>]) -> Option<Vec<u8>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::table;
 
     fn params(values: &[(&str, &str)]) -> Params {
         let mut params = Params::default();
@@ -362,7 +383,11 @@ mod tests {
     }
 
     fn read(text: &str) -> Result<Vec<String>, String> {
-        let acl = read_text(&params(&[("aclfile", "u.acl")]), text.as_bytes())?;
+        let acl = read_text(
+            &params(&[("aclfile", "u.acl")]),
+            table::index(),
+            text.as_bytes(),
+        )?;
         let lines = acl.lines(Reader::File);
         Ok(lines
             .map(|line| String::from_utf8_lossy(&line).into_owned())
@@ -428,9 +453,13 @@ mod tests {
     #[test]
     fn the_default_user_needs_the_password_of_requirepass_unless_the_file_tells_of_it() {
         let params = params(&[("requirepass", "secret")]);
-        assert!(!read_text(&params, b"user bob on").unwrap().is_open());
         assert!(
-            read_text(&params, b"user default on nopass")
+            !read_text(&params, table::index(), b"user bob on")
+                .unwrap()
+                .is_open()
+        );
+        assert!(
+            read_text(&params, table::index(), b"user default on nopass")
                 .unwrap()
                 .is_open()
         );
@@ -439,13 +468,12 @@ mod tests {
     #[test]
     fn lines_of_the_configuration_are_refused_without_their_passwords() {
         let begin = |text: &str| {
-            let mut layers =
-                almandine_catalog::params::layers::Layers::new(crate::commands::table::named);
+            let mut layers = almandine_catalog::params::layers::Layers::new(table::named);
             let lines = conf::directives(text.as_bytes()).unwrap();
             layers.directives(lines).unwrap();
             let accounts = layers.accounts().to_vec();
             let (params, _) = layers.finish().unwrap();
-            begin(&params, &accounts).map(|(acl, _)| acl)
+            begin(&params, table::index(), &accounts).map(|(acl, _)| acl)
         };
         for (text, place, reason) in [
             (

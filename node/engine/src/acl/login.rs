@@ -1,6 +1,8 @@
 //! Who a connection is, and what that allows.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+
+use almandine_catalog::CommandIndex;
 
 use super::accounts::Accounts;
 use super::user::User;
@@ -45,7 +47,12 @@ impl Login {
 
     /// The node itself, who is asked nothing.
     pub fn internal() -> Self {
-        let nobody = User::new(DEFAULT_USER, 0, Defaults { all_channels: true });
+        static NONE: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::empty);
+        let defaults = Defaults {
+            commands: &NONE,
+            all_channels: true,
+        };
+        let nobody = User::new(DEFAULT_USER, 0, defaults);
         Login {
             user: Arc::new(nobody),
             is_proven: true,

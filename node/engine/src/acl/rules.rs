@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{Params, conf};
 
 use super::databases::Databases;
@@ -62,16 +63,19 @@ impl fmt::Display for RuleError {
 impl std::error::Error for RuleError {}
 
 /// What new users and selectors may before any rule is said.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub struct Defaults {
+    /// The commands that rules may name.
+    pub commands: &'static CommandIndex,
     /// `acl-pubsub-default allchannels`.
     pub all_channels: bool,
 }
 
 impl Defaults {
     /// As the parameters say.
-    pub fn of(params: &Params) -> Self {
+    pub fn of(params: &Params, commands: &'static CommandIndex) -> Self {
         Defaults {
+            commands,
             all_channels: params.acl_pubsub_default == "allchannels",
         }
     }

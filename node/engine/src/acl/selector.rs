@@ -32,7 +32,7 @@ impl Selector {
         let mut channels = Channels::default();
         channels.reset(defaults.all_channels);
         Selector {
-            commands: Commands::none(),
+            commands: Commands::none(defaults.commands),
             keys: Keys::default(),
             channels,
             databases: Databases::All,

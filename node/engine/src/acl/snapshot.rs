@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{Params, PasswordHash, sha256_hex};
 
 use super::role::Role;
@@ -32,15 +33,16 @@ pub enum ChangeError {
 
 impl AclSnapshot {
     /// Only the default user, who may everything with the password of `requirepass`.
-    pub fn new(params: &Params) -> Self {
+    pub fn new(params: &Params, commands: &'static CommandIndex) -> Self {
+        let defaults = Defaults::of(params, commands);
         let mut acl = AclSnapshot {
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
             next_serial: 0,
         };
-        let mut user = acl.new_user(DEFAULT_USER, Defaults::of(params));
+        let mut user = acl.new_user(DEFAULT_USER, defaults);
         for rule in [b"on".as_slice(), b"allkeys", b"allchannels", b"allcommands"] {
-            let applied = user.apply(rule, Defaults::of(params));
+            let applied = user.apply(rule, defaults);
             debug_assert!(applied.is_ok(), "{rule:?}");
         }
         set_password(&mut user, params.default_password());
@@ -225,6 +227,7 @@ fn set_password(user: &mut User, password: Option<PasswordHash>) {
         None => "nopass".to_owned(),
     };
     let none = Defaults {
+        commands: user.commands(),
         all_channels: false,
     };
     for rule in ["resetpass", &rule] {

@@ -1,26 +1,28 @@
 //! Rules, and what follows from them, without a server.
 
 use almandine_catalog::params::Params;
-use almandine_catalog::{Acl, Flags};
+use almandine_catalog::{Acl, CommandId, Flags, OwnedRequest};
 use almandine_storage::Rng;
 
 use super::*;
-use crate::commands::table::{self, CommandId};
+use crate::commands::table;
 use crate::commands::testing::words;
-use crate::session::OwnedRequest;
 
-const NONE: Defaults = Defaults {
-    all_channels: false,
-};
+fn defaults() -> Defaults {
+    Defaults {
+        commands: table::index(),
+        all_channels: false,
+    }
+}
 
 fn acl(lines: &[&str]) -> AclSnapshot {
-    let mut acl = AclSnapshot::new(&Params::default());
+    let mut acl = AclSnapshot::new(&Params::default(), table::index());
     for line in lines {
         let words = words(line);
         let rules = words[2..].iter().map(Vec::as_slice);
         let changed = match words[0].as_slice() {
-            b"role" => acl.set_role(&words[1], rules, NONE),
-            _ => acl.set_user(&words[1], rules, NONE),
+            b"role" => acl.set_role(&words[1], rules, defaults()),
+            _ => acl.set_user(&words[1], rules, defaults()),
         };
         changed.unwrap_or_else(|error| panic!("{line}: {error:?}"));
     }
@@ -41,7 +43,7 @@ fn wanted(id: CommandId, request: &OwnedRequest) -> Request<'_> {
 fn asked(acl: &AclSnapshot, user: &str, line: &str) -> String {
     let words = words(line);
     let request = OwnedRequest::new(words.iter().map(Vec::as_slice));
-    let id = table::resolve(request.args()).expect("a command");
+    let id = table::index().resolve(request.args()).expect("a command");
     let user = acl.user(user.as_bytes()).expect("a user");
     let request = wanted(id, &request);
     match user.check(&request) {
@@ -108,16 +110,17 @@ fn a_role_adds_to_the_rules_of_its_users_and_changes_with_all() {
     assert_eq!(asked(&acl, "eve", "DEL c"), "Command 0");
     let none = std::iter::empty;
     let rules = [b"resetkeys".as_slice(), b"~z"];
-    acl.set_role(b"reader", rules.into_iter(), NONE).unwrap();
+    acl.set_role(b"reader", rules.into_iter(), defaults())
+        .unwrap();
     assert_eq!(asked(&acl, "eve", "GET a"), "Key 1");
     assert_eq!(asked(&acl, "eve", "GET z"), "yes");
     assert!(!acl.remove_role(b"reader"));
-    let wrong = acl.set_user(b"bob", [b"role=nobody".as_slice()].into_iter(), NONE);
+    let wrong = acl.set_user(b"bob", [b"role=nobody".as_slice()].into_iter(), defaults());
     let expected = ChangeError::Rule(b"role=nobody".to_vec(), RuleError::NoSuchRole);
     assert_eq!(wrong, Err(expected));
     for user in [b"bob", b"eve"] {
         let rules = [b"resetroles".as_slice()];
-        acl.set_user(user, rules.into_iter(), NONE).unwrap();
+        acl.set_user(user, rules.into_iter(), defaults()).unwrap();
     }
     assert!(acl.remove_role(b"reader") && !acl.remove_role(b"reader"));
     for (name, reason) in [
@@ -130,7 +133,7 @@ fn a_role_adds_to_the_rules_of_its_users_and_changes_with_all() {
             "Role names can't contain anything but printable ASCII characters",
         ),
     ] {
-        let error = acl.set_role(name.as_bytes(), none(), NONE);
+        let error = acl.set_role(name.as_bytes(), none(), defaults());
         assert_eq!(error, Err(ChangeError::Name(reason)));
     }
     for rule in [
@@ -142,7 +145,7 @@ fn a_role_adds_to_the_rules_of_its_users_and_changes_with_all() {
         "role=reader",
         "resetroles",
     ] {
-        let error = acl.set_role(b"r", [rule.as_bytes()].into_iter(), NONE);
+        let error = acl.set_role(b"r", [rule.as_bytes()].into_iter(), defaults());
         assert!(
             matches!(error, Err(ChangeError::Rule(_, RuleError::Syntax))),
             "{rule}"
@@ -155,14 +158,16 @@ fn a_role_adds_to_the_rules_of_its_users_and_changes_with_all() {
 fn each_category_allows_its_commands_and_no_others() {
     for (name, category) in Acl::all().iter_names() {
         let acl = acl(&[&format!("user bob on allkeys allchannels +@{name}")]);
-        for id in table::ids() {
-            let command = id.command();
+        for id in table::index().ids() {
+            let command = table::entry(id);
             let container = command.name.split('|').next().unwrap_or_default();
-            let container = table::find_own(container.as_bytes()).expect("a container");
+            let container = table::index()
+                .find_own(container.as_bytes())
+                .expect("a container");
             let is_in =
                 |command: &crate::commands::Command| command.categories().contains(category);
             let is_expected = is_in(command)
-                || is_in(container.command())
+                || is_in(table::entry(container))
                 || command.flags.contains(Flags::NO_AUTH);
             let count = command.arity.unsigned_abs() as usize;
             let mut line: Vec<&[u8]> = command.name.split('|').map(str::as_bytes).collect();
@@ -237,15 +242,19 @@ fn whatever_rules_are_taken_files_hold_them() {
         let rules: Vec<&[u8]> = (0..rng.below(8))
             .map(|_| RULES[rng.below(RULES.len())].as_bytes())
             .collect();
-        if acl.set_user(b"b'ob", rules.iter().copied(), NONE).is_err() {
+        let set = acl.set_user(b"b'ob", rules.iter().copied(), defaults());
+        if set.is_err() {
             continue;
         }
         taken += 1;
         let line = acl.user(b"b'ob").expect("a user").line(Reader::File);
-        let again = file::read_text(
-            &params,
-            &[b"role r +@all ~role*\n", line.as_slice()].concat(),
-        );
+        let text = [
+            b"role r +@all ~role*
+",
+            line.as_slice(),
+        ]
+        .concat();
+        let again = file::read_text(&params, table::index(), &text);
         let again =
             again.unwrap_or_else(|error| panic!("{round}: {error} {}", line.escape_ascii()));
         let told = |acl: &AclSnapshot| acl.lines(Reader::People).collect::<Vec<_>>();
@@ -286,13 +295,17 @@ fn prepared_decisions_are_those_of_the_rules() {
             .collect();
         let mut acl = acl(&["role r +@all ~role"]);
         let rules = rules.iter().map(|rule| rule.as_bytes());
-        if acl.set_user(b"bob", rules, NONE).is_err() {
+        if acl.set_user(b"bob", rules, defaults()).is_err() {
             continue;
         }
         let user = acl.user(b"bob").expect("a user");
-        for id in table::ids() {
-            let count = id.command().arity.unsigned_abs() as usize;
-            let mut line: Vec<&[u8]> = id.command().name.split('|').map(str::as_bytes).collect();
+        for id in table::index().ids() {
+            let count = table::entry(id).arity.unsigned_abs() as usize;
+            let mut line: Vec<&[u8]> = table::entry(id)
+                .name
+                .split('|')
+                .map(str::as_bytes)
+                .collect();
             while line.len() < count + 1 {
                 line.push(["a", "b", "bc", "role", "nx"][rng.below(5)].as_bytes());
             }
@@ -303,7 +316,7 @@ fn prepared_decisions_are_those_of_the_rules() {
                 user.check(&request).is_ok(),
                 is_allowed,
                 "{}",
-                id.command().name
+                table::entry(id).name
             );
             (allowed, asked) = (allowed + usize::from(is_allowed), asked + 1);
         }
@@ -325,7 +338,7 @@ fn a_connection_is_who_it_was_until_its_user_is_gone() {
     login.enter(user.expect("the password is right"));
     let change = |rule: &'static str| {
         let rules = [rule.as_bytes()];
-        let change = |acl: &mut AclSnapshot| acl.set_user(b"bob", rules.into_iter(), NONE);
+        let change = |acl: &mut AclSnapshot| acl.set_user(b"bob", rules.into_iter(), defaults());
         accounts.change(change).expect("a rule");
     };
     change("-get");
@@ -348,7 +361,7 @@ fn a_connection_is_who_it_was_until_its_user_is_gone() {
 
 #[test]
 fn a_password_is_asked_while_the_default_user_has_one() {
-    let accounts = Accounts::new(&Params::default());
+    let accounts = Accounts::new(&Params::default(), table::index());
     let mut early = Login::new(&accounts);
     let mut params = Params::default();
     params.set("requirepass", &[b"secret"]).unwrap();

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use almandine_catalog::CommandIndex;
+use almandine_catalog::channels::Kind;
 use almandine_catalog::params::PasswordHash;
 
 use super::decisions::Decisions;
@@ -10,7 +12,6 @@ use super::keys::Rights;
 use super::role::{self, Role, write_selectors};
 use super::selector::{Reader, Selector};
 use super::{Defaults, RuleError};
-use crate::pubsub::Kind;
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -53,6 +54,11 @@ impl User {
             decisions: OnceLock::new(),
             may_all: false,
         }
+    }
+
+    /// The commands that its rules may name.
+    pub(super) fn commands(&self) -> &'static CommandIndex {
+        self.selectors[0].commands.index
     }
 
     /// Applies one rule; [`User::settle`] must follow the last one.

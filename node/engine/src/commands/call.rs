@@ -3,69 +3,19 @@
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, Fault};
 use almandine_protocol::Reply;
-use almandine_storage::{Databases, Db, Kind, Rng, Thresholds};
+use almandine_storage::{Databases, Db, Rng, Thresholds};
 
-use super::changes::Changes;
-use super::stream::Reading;
+use crate::clients::session::Session;
+use crate::cluster::ClusterState;
 use crate::commands::{Command, Services};
-use crate::scripting::Scripting;
-use crate::session::Session;
-use crate::shard::{ClusterState, OtherClients, Program};
+use crate::journal::Changes;
+use crate::others::OtherClients;
+use crate::others::wait::{Nothing, Wait};
+use crate::scripting::{Program, Scripting};
 use crate::stats::Stats;
 
 /// `Ok` = the reply is written (or the client waits, see [`Call::wait`]). An `Err` takes back what was written.
 pub type Outcome = Result<(), Fault>;
-
-/// What a blocked client waits for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wait {
-    /// Keys of the session's database; the first that becomes ready wins.
-    pub keys: Vec<Vec<u8>>,
-    /// What the key must hold.
-    pub kind: Kind,
-    /// Unix time in milliseconds; none = for ever.
-    pub deadline_ms: Option<i64>,
-    /// The reply inside a transaction, where nothing waits. (A wait that is over is answered by `*-1`.)
-    pub in_exec: Nothing,
-    /// Instead of keys: acknowledgements.
-    pub acknowledgements: Option<Acknowledgements>,
-    /// Of a reader of streams: what else.
-    pub reading: Option<Reading>,
-}
-
-impl Wait {
-    /// Until others have done something: they end it, by the client's number.
-    pub fn for_others() -> Wait {
-        Wait {
-            keys: Vec::new(),
-            kind: Kind::String,
-            deadline_ms: None,
-            in_exec: Nothing::Value,
-            acknowledgements: None,
-            reading: None,
-        }
-    }
-}
-
-/// What WAIT and WAITAOF wait for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Acknowledgements {
-    /// WAITAOF: replicas count once it is on their disks; whether it must be on ours too.
-    pub on_disk: Option<bool>,
-    /// How many replicas.
-    pub replicas: usize,
-    /// Up to which offset of the journal; none = that of the batch that is running.
-    pub offset: Option<u64>,
-}
-
-/// The two replies that say "nothing" in RESP2; both are `_` in RESP3.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Nothing {
-    /// `*-1`
-    Array,
-    /// `$-1`
-    Value,
-}
 
 /// One command being executed. The fields are separate borrows, so a handler may hold a value of `dbs` while it writes
 /// into `reply`.

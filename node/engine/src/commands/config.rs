@@ -8,7 +8,8 @@ use almandine_tls::Credentials;
 use super::help::help;
 use super::{Call, Outcome};
 use crate::acl::file;
-use crate::open_files;
+use crate::commands::table;
+use crate::process::open_files;
 
 /// CONFIG GET pattern... A name without a pattern is answered in the spelling of the request, as Redis does.
 pub fn get(call: &mut Call<'_>) -> Outcome {
@@ -110,7 +111,7 @@ pub fn rewrite(call: &mut Call<'_>) -> Outcome {
         call.services.latest_params(),
         call.services.accounts().acl(),
     );
-    match file::rewrite_configuration(path, &params, &acl, conf::Extent::Changed) {
+    match file::rewrite_configuration(path, &params, table::index(), &acl, conf::Extent::Changed) {
         Ok(()) => {
             tracing::info!("CONFIG REWRITE executed with success.");
             call.reply.ok();

@@ -7,8 +7,7 @@ use almandine_protocol::{Version, number};
 use super::{Call, Command, Outcome, Run, client, table};
 use crate::acl::{Context, DEFAULT_USER, Event, Login};
 use crate::clients::Profile;
-use crate::session::Replies;
-use crate::shard::Tracks;
+use crate::clients::session::{Replies, Tracks};
 
 fn auth(call: &mut Call<'_>) -> Outcome {
     let (user, password) = match call.args.len() {
@@ -46,7 +45,7 @@ fn log_in(call: &mut Call<'_>, name: &[u8], password: &[u8]) -> Result<(), Fault
 fn note_stranger(call: &Call<'_>, name: &[u8]) {
     let bytes = call.args.from(0).map(<[u8]>::len).sum();
     let client = &call.session.client;
-    if let Some(id) = table::find_own(call.command.name.as_bytes()) {
+    if let Some(id) = table::index().find_own(call.command.name.as_bytes()) {
         client.runs(id);
     }
     let event = Event {

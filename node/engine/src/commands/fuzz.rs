@@ -3,14 +3,13 @@
 
 use almandine_catalog::databases::{self, Database};
 use almandine_catalog::docs::{self, Argument, Kind};
-use almandine_catalog::{KeyFlags, keys};
+use almandine_catalog::{KeyFlags, OwnedRequest, index, keys};
 use almandine_protocol::Version;
 use almandine_storage::Rng;
 
 use super::testing::Bench;
 use super::{Command, table};
 use crate::cluster::testing::cluster_view;
-use crate::session::OwnedRequest;
 
 /// Requests on one keyspace before it is laid anew.
 const REQUESTS_PER_KEYSPACE: u64 = 300;
@@ -207,7 +206,7 @@ struct Target {
 }
 
 fn targets() -> Vec<Target> {
-    let commands = table::ids().map(|id| id.command());
+    let commands = table::index().ids().map(|id| table::entry(id));
     let wanted =
         commands.filter(|command| command.handler().is_some() && !LEFT_OUT.contains(&command.name));
     wanted
@@ -350,9 +349,9 @@ fn changeable(words: &[Vec<u8>], selected: usize) -> impl Fn(usize, &[u8]) -> bo
     let request = OwnedRequest::new(words.iter().map(Vec::as_slice));
     let (mut written, mut dbs, mut all_dbs) = (Vec::new(), Vec::new(), false);
     let mut has_keys = false;
-    if let Ok(id) = table::resolve(request.args()) {
-        let (command, args) = (id.command(), request.args());
-        if table::check_arity(command, args.len()).is_ok() {
+    if let Ok(id) = table::index().resolve(request.args()) {
+        let (command, args) = (table::entry(id), request.args());
+        if index::check_arity(command, args.len()).is_ok() {
             has_keys = keys::has_keys(command);
             // Nothing may be changed where the keys are not clear.
             let _ = keys::each(command, args, |key| {

@@ -2,9 +2,8 @@
 //!
 //! ```text
 //!   string/ list/ ...   the families: handlers, and their entries at the end of the file or in entries.rs
-//!   table.rs    every family's entries, look-up by name
-//!   call.rs     what a handler is given               changes.rs  what it says that it has changed
-//!   services.rs what it may use beyond its shard
+//!   table.rs    every family's entries, and their index
+//!   call.rs     what a handler is given               services.rs what it may use beyond its shard
 //!   scan.rs     what the SCAN commands share          random.rs   what the commands that draw members share
 //!   element.rs  writing what storage lends            help.rs     the answer of HELP
 //!   lifetimes/  how long fields and members live      expiry.rs   times as options
@@ -14,7 +13,6 @@
 
 pub mod acl;
 pub mod call;
-pub mod changes;
 pub(crate) mod client;
 pub mod cluster;
 pub mod config;
@@ -52,8 +50,7 @@ pub mod transactions;
 pub mod vector;
 mod wait;
 
-pub use call::{Call, Outcome, Wait};
-pub use changes::Changes;
+pub use call::{Call, Outcome};
 pub use services::Services;
 
 /// A handler writes its reply into `call.reply` or refuses.

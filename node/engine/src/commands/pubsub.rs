@@ -1,16 +1,16 @@
 //! Publish and subscribe: channels, patterns, shard channels.
 
+use almandine_catalog::channels::Kind;
+use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Channels, Fault, Flags, Group, KeyFlags, KeySpec, Traits};
 use almandine_cluster::frame::Publish;
 use almandine_protocol::Reply;
 use almandine_storage::glob::Glob;
 
 use super::help::help;
-use super::table::wrong_subcommand_syntax;
 use super::{Call, Command, Outcome, Run};
-use crate::orders::Order;
-use crate::pubsub::Kind;
-use crate::session::Replies;
+use crate::clients::session::Replies;
+use crate::node::orders::Order;
 
 fn subscribe(call: &mut Call<'_>) -> Outcome {
     add(call, Kind::Channel);

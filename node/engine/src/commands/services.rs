@@ -11,17 +11,17 @@ use almandine_tls::Credentials;
 use super::Call;
 use crate::acl::Accounts;
 use crate::clients::Clients;
+use crate::clients::pause::Pause;
 use crate::cluster::Cluster;
+use crate::cluster::spread::Spread;
 use crate::journal::Journal;
-use crate::lazyfree::Lazyfree;
+use crate::node::lazyfree::Lazyfree;
+use crate::node::orders::{Order, Orders};
+use crate::node::role::RoleChange;
+use crate::node::saving::Saving;
 use crate::node::{Mode, Node, Origin, Switches};
-use crate::orders::{Order, Orders};
-use crate::pause::Pause;
 use crate::replication::Replication;
-use crate::report::Source;
-use crate::saving::Saving;
-use crate::shard::role::RoleChange;
-use crate::spread::Spread;
+use crate::report::{Shared, Source};
 use crate::stats::Baseline;
 
 /// See the module.
@@ -132,11 +132,28 @@ impl<'a> Services<'a> {
 impl Call<'_> {
     /// What INFO and MEMORY report from.
     pub(crate) fn report(&mut self) -> Source<'_> {
-        Source::of(self.services.0, self)
+        Source {
+            shared: Shared::of(self.services.0, self.params, self.cluster.cluster_view()),
+            dbs: self.dbs,
+            changes: self.changes.total,
+            rng: self.rng,
+            others: self.others,
+            scripting: self.scripting,
+            stats: self.stats,
+            now_ms: self.now_ms,
+        }
     }
 
     /// Makes the node a primary or a replica.
     pub(crate) fn role_change(&mut self) -> RoleChange<'_> {
-        RoleChange::of(self.services.0, self)
+        RoleChange {
+            node: self.services.0,
+            dbs: self.dbs,
+            changes: self.changes,
+            others: self.others,
+            stats: self.stats,
+            rng: self.rng,
+            now_ms: self.now_ms,
+        }
     }
 }

@@ -2,24 +2,25 @@
 
 use std::sync::Arc;
 
-use almandine_catalog::Args;
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
+use almandine_catalog::{Args, index};
 use almandine_protocol::reply::Version;
 use almandine_protocol::{Reply, Span};
 use almandine_storage::{Access, Databases, Rng, SLOTS, Thresholds};
 
-use super::call::{Call, Wait};
-use super::changes::Changes;
+use super::call::Call;
 use super::table;
 use crate::acl::Login;
+use crate::clients::session::Session;
 use crate::clients::{Client, Identity};
-use crate::cluster::ClusterView;
+use crate::cluster::{ClusterState, ClusterView};
 use crate::commands::Services;
+use crate::journal::Changes;
 use crate::node::Node;
-use crate::scripting::Scripting;
-use crate::session::Session;
-use crate::shard::{ClusterState, OtherClients, Program};
+use crate::others::OtherClients;
+use crate::others::wait::Wait;
+use crate::scripting::{Program, Scripting};
 use crate::stats::Stats;
 
 /// Runs one command after the other on its own databases.
@@ -83,7 +84,8 @@ impl Bench {
         let mut bench = Bench::new();
         bench.node = bench.node.in_cluster(cluster_view, true);
         bench.dbs = bench.node.empty_databases(1);
-        bench.cluster = ClusterState::of(&bench.node);
+        bench.cluster =
+            ClusterState::of(bench.node.cluster.as_ref(), bench.node.mode().shows_slots());
         bench
     }
 
@@ -97,7 +99,7 @@ impl Bench {
             fd: 7,
             worker: 0,
         };
-        let node = Node::new(Params::default(), 1);
+        let node = Node::new(Params::default(), table::index(), 1);
         Bench {
             dbs: node.empty_databases(1),
             changes: Changes::default(),
@@ -113,7 +115,7 @@ impl Bench {
             node,
             others: OtherClients::default(),
             cluster: ClusterState::default(),
-            stats: Stats::new(&Params::default()),
+            stats: Stats::new(&Params::default(), table::index()),
         }
     }
 
@@ -179,11 +181,13 @@ impl Bench {
         let params = self.node.params();
         let mut out = Vec::new();
         let args = Args::new(&buffer, &spans);
-        let outcome = table::resolve(args).and_then(|id| {
-            table::check_arity(id.command(), args.len())?;
-            let handler = id.command().handler().expect("a handler, not a container");
+        let outcome = table::index().resolve(args).and_then(|id| {
+            index::check_arity(table::entry(id), args.len())?;
+            let handler = table::entry(id)
+                .handler()
+                .expect("a handler, not a container");
             handler(&mut Call {
-                command: id.command(),
+                command: table::entry(id),
                 args,
                 reply: Reply::new(&mut out, self.version),
                 dbs: &mut self.dbs,

@@ -1,10 +1,10 @@
 //! MULTI, EXEC, WATCH: several commands as one.
 
-use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, Traits};
+use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec, Traits, conditions};
 
 use super::{Call, Command, Outcome, Run};
-use crate::session::Transaction;
-use crate::shard::Program;
+use crate::clients::session::Transaction;
+use crate::scripting::Program;
 
 fn multi(call: &mut Call<'_>) -> Outcome {
     if call.session.transaction.is_some() {
@@ -26,7 +26,7 @@ fn discard(call: &mut Call<'_>) -> Outcome {
 
 /// Runs the queue as one: nothing of another client comes between, and the effects are one transaction for the journal.
 fn exec(call: &mut Call<'_>) -> Outcome {
-    let is_sound = are_conditions(call.args);
+    let is_sound = conditions::are_whole(call.args);
     if is_sound && call.session.transaction.is_none() {
         return Err(Fault::new("ERR EXEC without MULTI"));
     }
@@ -55,7 +55,7 @@ fn conditions_hold(call: &mut Call<'_>) -> Result<bool, Fault> {
         "EXECABORT Transaction discarded because of: a condition compares a key that is no string",
     );
     let (args, mut i, mut hold) = (call.args, 1, true);
-    while let Some((key, width)) = condition(args, i) {
+    while let Some((key, width)) = conditions::at(args, i) {
         let db = &mut call.dbs[call.db];
         hold &= if width == 2 {
             db.contains(key) == args.is(i, "xx")
@@ -68,37 +68,6 @@ fn conditions_hold(call: &mut Call<'_>) -> Result<bool, Fault> {
         i += width;
     }
     Ok(hold)
-}
-
-/// Whether nothing but whole conditions follows.
-fn are_conditions(args: Args<'_>) -> bool {
-    let mut i = 1;
-    while let Some((_, width)) = condition(args, i) {
-        i += width;
-    }
-    i == args.len()
-}
-
-/// The key of the condition at argument `i`, and how many arguments that has.
-fn condition(args: Args<'_>, i: usize) -> Option<(&[u8], usize)> {
-    let width = match () {
-        () if args.is(i, "nx") || args.is(i, "xx") => 2,
-        () if args.is(i, "ifeq") || args.is(i, "ifne") => 3,
-        () => return None,
-    };
-    args.get(i + width - 1)?;
-    Some((args.at(i + 1), width))
-}
-
-/// The keys that the conditions of EXEC name, each with its place among the arguments.
-pub fn condition_keys(args: Args<'_>) -> impl Iterator<Item = (usize, &[u8])> {
-    let mut i = 1;
-    std::iter::from_fn(move || {
-        let (key, width) = condition(args, i)?;
-        let at = i + 1;
-        i += width;
-        Some((at, key))
-    })
 }
 
 fn watch(call: &mut Call<'_>) -> Outcome {

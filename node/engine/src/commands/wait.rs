@@ -4,8 +4,8 @@ use almandine_catalog::{Args, Fault};
 use almandine_protocol::number::{self, LongDouble};
 use almandine_storage::Kind;
 
-use super::{Call, Outcome, Wait};
-use crate::commands::call::Nothing;
+use super::{Call, Outcome};
+use crate::others::wait::{Nothing, Wait};
 
 /// The deadline in argument `i`, seconds with decimals; none for 0, which waits for ever.
 pub(super) fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Option<i64>, Fault> {

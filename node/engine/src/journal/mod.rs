@@ -14,9 +14,11 @@
 //! a waker to hear of more. Who is far behind reads the append-only file instead (files.rs).
 
 mod backlog;
+pub mod changes;
 mod confirming;
 mod files;
 mod history;
+pub mod import;
 mod readers;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,13 +27,14 @@ use std::task::Waker;
 
 use almandine_catalog::params::{Bounds, Demand};
 use almandine_storage::aof::Beginning;
-
 pub use backlog::Backlog;
 pub use confirming::{Awaited, Verdict};
 pub use files::{FileCursor, Place};
 pub use history::{History, Id};
 pub use readers::OffsetUnavailable;
 use readers::Readers;
+
+pub use self::changes::Changes;
 
 /// See the module.
 #[derive(Debug)]
@@ -250,7 +253,7 @@ impl Journal {
     pub fn used_and_exempt(&self) -> (usize, usize) {
         let inner = self.lock();
         let exempt = inner.unwritten.capacity() + inner.taken + inner.backlog.surplus();
-        (crate::memory::used(), exempt)
+        (crate::process::memory::used(), exempt)
     }
 
     /// The bytes from `offset` on, at most `max`, appended to `into`. False if the backlog does not reach back so far.

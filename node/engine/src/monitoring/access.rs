@@ -114,6 +114,7 @@ mod tests {
 
     use super::*;
     use crate::acl::Defaults;
+    use crate::commands::table;
 
     const FAR: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 7));
     const NEAR: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -121,7 +122,7 @@ mod tests {
     #[test]
     fn without_a_password_others_see_nothing_while_the_node_is_protected() {
         let mut params = Params::default();
-        let users = AclSnapshot::new(&params);
+        let users = AclSnapshot::new(&params, table::index());
         assert_eq!(access(&params, &users, NEAR, None), Access::Granted);
         assert_eq!(access(&params, &users, FAR, None), Access::Protected);
         params.protected_mode = false;
@@ -134,7 +135,7 @@ mod tests {
         params
             .set("requirepass", &[b"se:cret"])
             .expect("a password");
-        let mut users = AclSnapshot::new(&params);
+        let mut users = AclSnapshot::new(&params, table::index());
         for (name, rules) in [
             (
                 &b"monitor"[..],
@@ -143,6 +144,7 @@ mod tests {
             (b"app", [b"on", b">p", b"~*", b"+@read"]),
         ] {
             let defaults = Defaults {
+                commands: table::index(),
                 all_channels: false,
             };
             let made = users.set_user(name, rules.into_iter(), defaults);

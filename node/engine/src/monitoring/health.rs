@@ -227,13 +227,15 @@ fn one_line(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::cluster::testing::{cluster_view, node as id};
-    use crate::node::Node;
     use almandine_catalog::params::Params;
 
+    use super::*;
+    use crate::cluster::testing::{cluster_view, node as id};
+    use crate::commands::table;
+    use crate::node::Node;
+
     fn node() -> Node {
-        Node::new(Params::default(), 1)
+        Node::new(Params::default(), table::index(), 1)
     }
 
     /// Node 4 follows node 1, nodes 1 to 3 lead.

@@ -16,6 +16,3 @@ pub mod history;
 pub mod metrics;
 pub mod page;
 pub mod status;
-
-/// Connections of those who ask, at a time.
-pub const CONNECTIONS_MAX: usize = 64;

@@ -1,9 +1,10 @@
 //! What each command has done and how long it took, errors, and what was slow: INFO commandstats, latencystats, errorstats;
 //! LATENCY, SLOWLOG.
 
+use almandine_catalog::CommandId;
+
 use super::Source;
 use super::fields::{Fields, Value};
-use crate::commands::table;
 use crate::stats::commandlog::{Entry, Kind};
 use crate::stats::commands::Distribution;
 use crate::stats::errors::ErrorStats;
@@ -80,7 +81,11 @@ pub struct SlowLog {
 impl Commands {
     /// How it is now.
     pub fn take(source: &Source<'_>) -> Commands {
-        let rows = table::ids().map(|id| (id.command().name, source.stats.commands.row(id)));
+        let rows = source
+            .stats
+            .index
+            .ids()
+            .map(|id| (source.stats.index[id].name, source.stats.commands.row(id)));
         let rows = rows.filter(|(_, row)| !row.is_empty());
         let asked = rows.map(|(name, row)| Asked {
             name,
@@ -113,14 +118,14 @@ impl Latencies {
             return Latencies::default();
         }
         let wanted = &params.latency_tracking_info_percentiles;
-        let of = |id: table::CommandId| {
+        let of = |id: CommandId| {
             let row = source.stats.commands.row(id);
             let distribution = row.distribution()?;
             let times = wanted
                 .iter()
                 .map(|wanted| (*wanted, row.percentile(*wanted)));
             Some(Latency {
-                name: id.command().name,
+                name: source.stats.index[id].name,
                 total: (row.calls, row.micros()),
                 percentiles: times
                     .filter_map(|(wanted, time)| Some((wanted, time?)))
@@ -128,7 +133,7 @@ impl Latencies {
                 distribution,
             })
         };
-        Latencies(table::ids().filter_map(of).collect())
+        Latencies(source.stats.index.ids().filter_map(of).collect())
     }
 
     /// As INFO shows them.

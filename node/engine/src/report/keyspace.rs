@@ -4,6 +4,7 @@ use almandine_storage::{Db, Rng};
 
 use super::Source;
 use super::fields::{Fields, Value};
+use crate::cluster::spread::Holding;
 
 /// Keys with a time to live that are looked at in a database for estimates.
 const TTL_SAMPLES: usize = 32;
@@ -27,25 +28,12 @@ pub struct Database {
     pub timed_keys: u64,
 }
 
-/// What a shard has of database 0, the only one of a node with several shards.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Holding {
-    /// Keys.
-    pub keys: u64,
-    /// Those of them with a time to live.
-    pub expires: u64,
-    /// Hashes with fields that have a time to live.
-    pub timed_keys: u64,
-    /// Bytes of tables.
-    pub tables: u64,
-}
-
 impl Keyspace {
     /// How it is now.
     pub fn take(source: &mut Source<'_>) -> Keyspace {
         let mut databases = Vec::new();
         for number in 0..source.dbs.count() {
-            let held = Holding::of_all(source, number);
+            let held = held(source, number);
             if held.keys > 0 {
                 databases.push(Database {
                     number,
@@ -67,43 +55,6 @@ impl Keyspace {
                 db.keys, db.expires, db.mean_ttl_ms, db.timed_keys
             );
             to.field(&format!("db{}", db.number), Value::Composed(text));
-        }
-    }
-}
-
-impl Holding {
-    /// What a database holds; without keys the room for some is nothing.
-    pub fn of(db: &Db) -> Holding {
-        if db.is_empty() {
-            return Holding::default();
-        }
-        Holding {
-            keys: db.len() as u64,
-            expires: db.expires() as u64,
-            timed_keys: db.timed_keys() as u64,
-            tables: db.table_memory() as u64,
-        }
-    }
-
-    /// What all shards together hold of a database.
-    pub(super) fn of_all(source: &Source<'_>, number: usize) -> Holding {
-        let first = Holding::of(&source.dbs[number]);
-        match number {
-            0 => first + source.shared.node.spread.held(),
-            _ => first,
-        }
-    }
-}
-
-impl std::ops::Add for Holding {
-    type Output = Holding;
-
-    fn add(self, other: Holding) -> Holding {
-        Holding {
-            keys: self.keys + other.keys,
-            expires: self.expires + other.expires,
-            timed_keys: self.timed_keys + other.timed_keys,
-            tables: self.tables + other.tables,
         }
     }
 }
@@ -133,4 +84,13 @@ fn mean_ttl(db: &Db, rng: &mut Rng, now_ms: i64) -> i64 {
 /// When the time of some keys is up, Unix time in milliseconds; one key may be drawn twice.
 pub(super) fn sampled_ends(db: &Db, rng: &mut Rng) -> impl Iterator<Item = i64> {
     std::iter::from_fn(|| db.candidate(rng, true)?.expire_at()).take(TTL_SAMPLES)
+}
+
+/// What all shards together hold of a database.
+pub(super) fn held(source: &Source<'_>, number: usize) -> Holding {
+    let first = Holding::of(&source.dbs[number]);
+    match number {
+        0 => first + source.shared.node.spread.held(),
+        _ => first,
+    }
 }

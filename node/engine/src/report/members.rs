@@ -7,7 +7,7 @@ use almandine_cluster::view::{State, Verdict};
 
 use super::Shared;
 use super::fields::Fields;
-use crate::bus_counters::Fault;
+use crate::cluster::bus_counters::Fault;
 use crate::cluster::{ClusterView, Failovers, Heard};
 
 /// As this node sees it.

@@ -1,8 +1,8 @@
 //! Where the memory goes: INFO memory, MEMORY STATS, MEMORY DOCTOR.
 
-use super::Source;
 use super::fields::{Fields, Value, human};
-use super::keyspace::Holding;
+use super::{Source, keyspace};
+use crate::cluster::spread::Holding;
 use crate::stats::process;
 
 /// See the module. Sizes are in bytes.
@@ -72,7 +72,7 @@ impl Memory {
             .iter()
             .map(|client| client.memory(&client.profile()));
         let numbers = 0..source.dbs.count();
-        let databases = numbers.map(|number| (number, Holding::of_all(source, number)));
+        let databases = numbers.map(|number| (number, keyspace::held(source, number)));
         let databases = databases.filter(|(_, held)| held.keys > 0);
         let databases: Vec<(usize, Holding)> = databases.collect();
         let scripts = &mut source.scripting.scripts;

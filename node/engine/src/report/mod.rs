@@ -39,11 +39,10 @@ use self::progress::Progress;
 use self::replication::Replication;
 use self::server::Server;
 use crate::cluster::{Cluster, ClusterView};
-use crate::commands::Call;
-use crate::moment::now_ms;
 use crate::node::Node;
+use crate::others::OtherClients;
+use crate::process::moment::now_ms;
 use crate::scripting::Scripting;
-use crate::shard::{OtherClients, Shard};
 use crate::stats::Stats;
 use crate::stats::process::CpuTime;
 
@@ -176,24 +175,8 @@ impl NodeReport {
     }
 }
 
-impl<'a> Source<'a> {
-    /// What a command may look at.
-    pub(crate) fn of(node: &'a Node, call: &'a mut Call<'_>) -> Source<'a> {
-        Source {
-            shared: Shared::of(node, call.params, call.cluster.cluster_view()),
-            dbs: call.dbs,
-            changes: call.changes.total,
-            rng: call.rng,
-            others: call.others,
-            scripting: call.scripting,
-            stats: call.stats,
-            now_ms: call.now_ms,
-        }
-    }
-}
-
 impl<'a> Shared<'a> {
-    fn of(
+    pub(crate) fn of(
         node: &'a Node,
         params: &'a Params,
         cluster_view: Option<&'a Arc<ClusterView>>,
@@ -203,23 +186,5 @@ impl<'a> Shared<'a> {
             params,
             cluster_view: cluster_view.map(|cluster_view| &**cluster_view),
         }
-    }
-}
-
-impl Shard {
-    /// All that only this thread knows, if this is the first shard. What other shards count and hold is as old as their last
-    /// word, a tenth of a second.
-    pub fn report(&mut self, detail: Detail) -> ShardReport {
-        let mut source = Source {
-            shared: Shared::of(&self.node, &self.params, self.cluster.cluster_view()),
-            dbs: &mut self.dbs,
-            changes: self.changes.total,
-            rng: &mut self.rng,
-            others: &self.others,
-            scripting: &mut self.scripting,
-            stats: &mut self.stats,
-            now_ms: self.now_ms,
-        };
-        ShardReport::take(&mut source, detail)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Shared;
 use super::fields::{Fields, Value};
-use crate::saving::{Job, State};
+use crate::node::saving::{Job, State};
 
 /// See the module.
 #[derive(Debug, Clone)]

@@ -23,7 +23,7 @@ use self::flags::ProgramFlags;
 use self::functions::Functions;
 pub use self::machine::Lua;
 use self::scripts::Scripts;
-use crate::commands::Command;
+use crate::clients::session::Queued;
 
 /// See the module.
 #[derive(Default)]
@@ -36,11 +36,20 @@ pub struct Scripting {
     pub running: Option<Running>,
 }
 
+/// What a command consists of.
+#[derive(Debug)]
+pub enum Program {
+    /// The queue of a transaction.
+    Transaction(Vec<Queued>),
+    /// A script or a function.
+    Script(Script),
+}
+
 /// What EVAL or FCALL wants to have run. Keys and arguments lie with the machine already.
 #[derive(Debug, Clone)]
 pub struct Script {
-    /// Who has asked for it.
-    pub command: &'static Command,
+    /// The name of the command that has asked for it.
+    pub command: &'static str,
     /// Which machine has it.
     pub dialect: Dialect,
     /// What is run.

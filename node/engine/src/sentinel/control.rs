@@ -7,7 +7,7 @@ use tracing::warn;
 
 use super::group::{PortContext, number_from};
 use crate::commands::{Call, Outcome};
-use crate::orders::{Order, Switch};
+use crate::node::orders::{Order, Switch};
 
 /// Answers at once; scripts ask for the primary's address until it is another one.
 pub(super) fn failover(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {

@@ -184,10 +184,9 @@ pub(super) fn config(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome 
         ("sentinel-pass", b""),
         ("loglevel", &level),
     ];
-    let is_asked = |name: &str| {
-        let mut patterns = call.args.from(3);
-        patterns.any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
-    };
+    let patterns = call.args.from(3).map(<[u8]>::to_ascii_lowercase);
+    let globs: Vec<_> = patterns.map(glob::Glob::new).collect();
+    let is_asked = |name: &str| globs.iter().any(|glob| glob.matches(name.as_bytes()));
     let asked: Vec<_> = all.iter().filter(|(name, _)| is_asked(name)).collect();
     write_pairs(&mut call.reply, &asked);
     Ok(())

@@ -22,8 +22,9 @@ mod tests;
 
 use std::sync::Arc;
 
+use almandine_catalog::channels::Kind;
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, Fault, Flags, Traits};
+use almandine_catalog::{Args, Fault, Flags, Traits, index};
 use almandine_protocol::Reply;
 
 use self::group::{PortContext, ip_of};
@@ -32,14 +33,14 @@ use self::records::Reader;
 use self::table::{Entry, Found};
 use crate::acl::Login;
 use crate::clients::Client;
+use crate::clients::session::Session;
 use crate::cluster::{Cluster, ClusterView};
 use crate::commands::{self, Call};
-use crate::moment::{Moment, now_ms};
 use crate::node::Node;
-use crate::pubsub::Kind;
+use crate::others::Parcel;
+use crate::process::moment::{Moment, now_ms};
 use crate::replication::LinkState;
-use crate::session::Session;
-use crate::shard::{Parcel, Requests, Shard, Stop};
+use crate::shard::{Requests, Shard, Stop};
 
 /// Voters that need each other: with fewer no majority can be lost.
 const QUORUM_FROM: usize = 3;
@@ -82,7 +83,12 @@ impl Port {
             || data.run_id.clone(),
             |cluster_view| cluster_view.myself.to_hex(),
         );
-        let node = Arc::new(Node::of_sentinel_port(login::params_of(&params), seed, id));
+        let node = Arc::new(Node::of_sentinel_port(
+            login::params_of(&params),
+            commands::table::index(),
+            seed,
+            id,
+        ));
         Port {
             shard: Shard::new(node.clone(), Default::default(), seed),
             data,
@@ -280,19 +286,19 @@ const NO_GROUP: Fault = Fault::new("ERR This node belongs to no group");
 
 /// Whether a command that every port has changes something, or tells of other clients.
 fn changes(args: Args<'_>) -> bool {
-    let found = commands::table::resolve(args);
-    found.is_ok_and(|id| id.command().flags.contains(Flags::ADMIN))
+    let found = commands::table::index().resolve(args);
+    found.is_ok_and(|id| commands::table::entry(id).flags.contains(Flags::ADMIN))
 }
 
 /// In the order of every other port.
 fn allow(entry: &Entry, args: Args<'_>, visitor: &PortClient) -> Result<(), Fault> {
-    commands::table::check_arity(entry, args.len())?;
+    index::check_arity(entry, args.len())?;
     let session = &visitor.session;
     if !session.login.is_in() || (entry.flags.contains(Flags::ADMIN) && !visitor.is_trusted) {
         return Err(NO_PASSWORD);
     }
     match session.is_subscriber() && !entry.traits.contains(Traits::FOR_SUBSCRIBERS) {
-        true => Err(commands::table::not_for_subscribers(entry.name)),
+        true => Err(index::not_for_subscribers(entry.name)),
         false => Ok(()),
     }
 }

@@ -1,10 +1,10 @@
 //! The commands of a Sentinel port: some of every server, run as everywhere, and those that only this port has.
 
-use almandine_catalog::{Acl, Args, Command, Fault, Flags, Group, Run};
+use almandine_catalog::{Acl, Args, Command, Fault, Flags, Group, Run, index};
 
+use super::control;
 use super::general::{self, Listed};
-use super::group::{self, Handler};
-use super::{control, group::PortContext};
+use super::group::{self, Handler, PortContext};
 use crate::commands::{Call, Outcome, table};
 
 /// A command that only this port has. [`Flags::ADMIN`]: it changes something, and needs a password if the node has one.
@@ -43,11 +43,11 @@ pub(super) fn find(args: Args<'_>) -> Result<Found, Fault> {
         return find_within(entry, args).map(Found::Own);
     }
     // Nobody has the others' names here, but those of no server at all are refused as everywhere.
-    if table::find(name).is_some() && !SHARED.iter().any(|known| is_it(known)) {
-        return Err(table::unknown_command(args));
+    if table::index().find(name).is_some() && !SHARED.iter().any(|known| is_it(known)) {
+        return Err(index::unknown_command(args));
     }
     if is_it("client") && LEFT_OUT.iter().any(|word| args.is(1, word)) {
-        return Err(table::unknown_subcommand(name, args.at(1)));
+        return Err(index::unknown_subcommand(name, args.at(1)));
     }
     Ok(Found::Shared)
 }
@@ -61,7 +61,7 @@ fn find_within(entry: &'static Entry, args: Args<'_>) -> Result<&'static Entry, 
     }
     let mut subcommands = subcommands.iter();
     let found = subcommands.find(|sub| own_name(sub).as_bytes().eq_ignore_ascii_case(word));
-    found.ok_or_else(|| table::unknown_subcommand(args.at(0), word))
+    found.ok_or_else(|| index::unknown_subcommand(args.at(0), word))
 }
 
 /// `masters` of `sentinel|masters`.
@@ -92,7 +92,7 @@ pub(super) fn named(name: &[u8]) -> Option<&'static dyn Listed> {
 }
 
 fn shared(name: &[u8]) -> Option<&'static dyn Listed> {
-    let command = table::find_full(name)?.command();
+    let command = table::entry(table::index().find_full(name)?);
     let top = command.name.split('|').next()?;
     SHARED.contains(&top).then_some(command as &dyn Listed)
 }

@@ -9,18 +9,17 @@
 //! command that has waited goes on: see [`Shard::permit_now`]. EXEC is held against all that is queued. What comes from a primary, a file or the node itself is not asked: it was admitted
 //! where it was run first.
 
-use almandine_catalog::{Args, Fault, Flags, Traits};
+use almandine_catalog::{Args, CommandId, Fault, Flags, Traits, index};
 
 use super::eviction::EvictionProgress;
 use super::{Phase, Shard};
 use crate::acl::{Access, Context, Denial, Event, Reason, Request};
+use crate::clients::session::Session;
 use crate::commands::client::describe;
 use crate::commands::server::guard_debug;
-use crate::commands::table::CommandId;
 use crate::commands::{Command, table};
 use crate::replication::Upstream;
 use crate::scripting::busy_text;
-use crate::session::Session;
 
 impl Shard {
     /// Whether a client may have this command run now; the first check that fails answers, in Redis's order.
@@ -33,7 +32,7 @@ impl Shard {
         args: Args<'_>,
         session: &mut Session,
     ) -> Result<(), Fault> {
-        table::check_arity(command, args.len())?;
+        index::check_arity(command, args.len())?;
         let flags = command.flags;
         if flags.contains(Flags::ADMIN) {
             guard_debug(command, session, &self.params)?;
@@ -69,7 +68,7 @@ impl Shard {
             self.refuse_writes(command, session)?;
         }
         if session.is_subscriber() && !command.traits.contains(Traits::FOR_SUBSCRIBERS) {
-            return Err(table::not_for_subscribers(command.name));
+            return Err(index::not_for_subscribers(command.name));
         }
         if self.standing.is_cut_off {
             self.refuse_stale(command)?;
@@ -140,7 +139,7 @@ impl Shard {
     #[cold]
     fn note_denial(&self, denial: Denial, request: Request<'_>, session: &Session, by: Context) {
         let object = match denial.at {
-            0 => request.id.command().name.as_bytes(),
+            0 => table::entry(request.id).name.as_bytes(),
             at => request.args.get(at).unwrap_or_default(),
         };
         let bytes = request.args.from(0).map(<[u8]>::len).sum();
@@ -275,6 +274,6 @@ fn has_any(command: &Command, session: &Session, flags: Flags) -> bool {
                 let queued = &transaction.queued;
                 queued
                     .iter()
-                    .any(|queued| queued.id.command().flags.intersects(flags))
+                    .any(|queued| table::entry(queued.id).flags.intersects(flags))
             }))
 }

@@ -49,18 +49,16 @@ impl Shard {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::Ordering;
-
-    use almandine_catalog::params::MemoryOrPercent;
-
     use std::cell::RefCell;
     use std::rc::Rc;
     use std::sync::Arc;
+    use std::sync::atomic::Ordering;
 
-    use almandine_catalog::params::Params;
+    use almandine_catalog::params::{MemoryOrPercent, Params};
 
     use super::*;
     use crate::clients::testing::client;
+    use crate::commands::table;
     use crate::node::Node;
 
     #[test]
@@ -69,7 +67,7 @@ mod tests {
             maxmemory_clients: MemoryOrPercent::Bytes(1 << 20),
             ..Params::default()
         };
-        let node = Arc::new(Node::new(params, 1));
+        let node = Arc::new(Node::new(params, table::index(), 1));
         let mut shard = Shard::new(node, Rc::new(RefCell::default()), 1);
         for (id, held) in [(1, 700 << 10), (2, 10), (3, 500 << 10), (4, 900 << 10)] {
             let client = client(id);

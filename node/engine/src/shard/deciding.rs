@@ -6,22 +6,38 @@
 //!   Decided ──▶ the next request, or the reply; a refusal in its place
 //! ```
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
+use almandine_catalog::{CommandId, OwnedRequest};
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::Applied;
 use almandine_protocol::Reply;
 
 use super::Shard;
-use crate::cluster_errors::refused;
-use crate::commands::Wait;
-use crate::commands::table::CommandId;
-use crate::orders::{ClusterChange, ClusterRequest, Order};
-use crate::session::{OwnedRequest, Session};
+use crate::clients::session::Session;
+use crate::cluster::change::ClusterChange;
+use crate::cluster::errors::refused;
+use crate::commands::table;
+use crate::node::orders::{ClusterRequest, Order};
+use crate::others::wait::Wait;
+
+/// The clients that wait for a decision.
+#[derive(Debug, Default)]
+pub(super) struct Undecided {
+    /// By the ticket of their request.
+    awaiting: BTreeMap<u64, Awaiting>,
+    last_ticket: u64,
+}
+
+impl Undecided {
+    pub(super) fn is_empty(&self) -> bool {
+        self.awaiting.is_empty()
+    }
+}
 
 /// A client whose requests are under way.
 #[derive(Debug)]
-pub(super) struct Awaiting {
+struct Awaiting {
     client: u64,
     held: Held,
     /// What is told when this one is done, in order.
@@ -55,7 +71,7 @@ impl Shard {
             return None;
         }
         let reply = session.attached.cut_off(out, start);
-        let held = match id.command().runs_transaction() {
+        let held = match table::entry(id).runs_transaction() {
             true => Held::Reply(reply),
             false => Held::Outcome,
         };
@@ -84,19 +100,19 @@ impl Shard {
                 ..
             }
         );
-        self.cluster.last_ticket += 1;
-        let ticket = self.cluster.last_ticket;
+        self.undecided.last_ticket += 1;
+        let ticket = self.undecided.last_ticket;
         let request = Order::ChangeCluster(ClusterRequest { ticket, change });
         let is_sent = self.node.orders.give(request);
         if is_sent {
-            self.cluster.awaiting.insert(ticket, awaiting);
+            self.undecided.awaiting.insert(ticket, awaiting);
         }
         is_sent
     }
 
     /// A request is done, or refused. What it was before the refused one stays, as in the file of a transaction that was cut.
     pub fn decide(&mut self, ticket: u64, outcome: Result<Applied, Refusal>) {
-        let Some(mut awaiting) = self.cluster.awaiting.remove(&ticket) else {
+        let Some(mut awaiting) = self.undecided.awaiting.remove(&ticket) else {
             return;
         };
         if outcome.is_ok() && std::mem::take(&mut awaiting.gives_keys_up) {

@@ -2,22 +2,22 @@
 
 use std::time::Instant;
 
+use almandine_catalog::channels::Kind;
 use almandine_catalog::databases::DatabaseSpec;
-use almandine_catalog::{Args, Fault, Flags, Traits};
+use almandine_catalog::{Args, CommandId, Fault, Flags, OwnedRequest, Traits};
 use almandine_protocol::{Reply, peek_argument};
 
 use super::admission::may_write;
 use super::ahead::likely_key;
 use super::executor::{conclude_program, execute_in_sight};
-use super::programs::Program;
 use super::requests::{Progress, Requests, Stop};
 use super::share::Share;
-use super::{Parcel, Shard, foreign};
-use crate::commands::Command;
-use crate::commands::table::{self, CommandId};
-use crate::moment::Moment;
-use crate::pubsub::Kind;
-use crate::session::{OwnedRequest, Queued, Replies, Session};
+use super::{Shard, foreign};
+use crate::clients::session::{Queued, Replies, Session};
+use crate::commands::{Command, table};
+use crate::others::Parcel;
+use crate::process::moment::Moment;
+use crate::scripting::Program;
 
 /// Commands that look at keys have one of these.
 const LOOKS: Flags = Flags::READONLY.union(Flags::WRITE);
@@ -274,12 +274,12 @@ impl Shard {
         self.close_run(requests, session);
         self.show(session);
         self.stats.resume_meter();
-        execute_in_sight(&mut self.call(id.command(), args, session, out));
+        execute_in_sight(&mut self.call(table::entry(id), args, session, out));
         let mut wait = self.waiting.take();
         if let Some(program) = &self.program {
             let is_transaction = matches!(program, Program::Transaction(_));
             wait = self.run_program(args, session, out);
-            let mut call = self.call(id.command(), args, session, out);
+            let mut call = self.call(table::entry(id), args, session, out);
             conclude_program(&mut call, is_transaction);
         }
         if !self.cluster.is_idle() {
@@ -291,7 +291,7 @@ impl Shard {
             self.watch_migration();
         }
         self.settle(db, args);
-        if id.command().flags.contains(Flags::ADMIN) {
+        if table::entry(id).flags.contains(Flags::ADMIN) {
             // It may have taken long, and what it set holds from here on: for its own entry in the logs too.
             self.begin(Moment::now());
             self.look_at_login(session);
@@ -371,7 +371,7 @@ impl Shard {
 
 fn queue(session: &mut Session, id: CommandId, args: Args<'_>) {
     if let Some(transaction) = &mut session.transaction {
-        if id.command().databases == DatabaseSpec::Selects {
+        if table::entry(id).databases == DatabaseSpec::Selects {
             let db = args.integer(1).ok().and_then(|db| usize::try_from(db).ok());
             transaction.db = db.or(transaction.db);
         }

@@ -15,7 +15,7 @@ use almandine_catalog::params::{Params, Policy};
 use almandine_storage::{Candidate, Kind};
 
 use super::Shard;
-use crate::memory;
+use crate::process::memory;
 use crate::stats::latency;
 
 /// Keys that are kept in mind as the best to evict next.

@@ -11,11 +11,11 @@
 use almandine_catalog::Args;
 use almandine_protocol::Reply;
 
-use super::monitors::{self, Source};
-use super::programs::Program;
-use super::{Shard, Tracks, tracking};
+use super::Shard;
+use super::observers::{self, Source};
+use crate::clients::session::{Session, Tracks};
 use crate::commands::{Call, Command, Outcome, Run, Services};
-use crate::session::Session;
+use crate::scripting::Program;
 
 impl Shard {
     #[inline]
@@ -63,10 +63,10 @@ pub(crate) fn execute(call: &mut Call<'_>) -> bool {
     };
     // What consists of others is over after them.
     if call.session.tracking != Tracks::Nothing && call.program.is_none() {
-        tracking::note(call);
+        observers::note_reads(call);
     }
     let Err(fault) = outcome else { return true };
-    call.stats.failed(call.command, fault.code());
+    call.stats.failed(call.command.name, fault.code());
     call.reply.rewind(start);
     call.reply.error(fault.text_bytes());
     false
@@ -78,7 +78,7 @@ pub(crate) fn execute_in_sight(call: &mut Call<'_>) {
     if !call.others.outgoing.monitors.is_empty()
         && !matches!(call.program, Some(Program::Transaction(_)))
     {
-        monitors::show(call, Source::Client);
+        observers::show(call, Source::Client);
     }
 }
 
@@ -88,6 +88,6 @@ pub(super) fn conclude_program(call: &mut Call<'_>, is_transaction: bool) {
         call.session.tracking.forget_caching();
     }
     if is_transaction && !call.others.outgoing.monitors.is_empty() {
-        monitors::show(call, Source::Client);
+        observers::show(call, Source::Client);
     }
 }

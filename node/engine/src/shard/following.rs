@@ -5,17 +5,17 @@
 
 use std::mem;
 
-use almandine_catalog::Args;
+use almandine_catalog::{Args, OwnedRequest};
 use almandine_storage::{Databases, Removed};
 
 use super::replay::Refusal;
 use super::requests::Requests;
 use super::{Phase, Shard};
-use crate::commands::changes::Effects;
+use crate::clients::session::Session;
+use crate::journal::changes::Effects;
 use crate::journal::{History, Id};
-use crate::moment::Moment;
+use crate::process::moment::Moment;
 use crate::replication::Obstacle;
-use crate::session::{OwnedRequest, Session};
 
 /// See the module.
 #[derive(Debug)]

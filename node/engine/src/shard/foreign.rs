@@ -4,7 +4,7 @@
 use almandine_catalog::Args;
 use tracing::warn;
 
-use crate::session::Session;
+use crate::clients::session::Session;
 
 /// An attacker must not fill the log.
 const WARNING_INTERVAL_MS: i64 = 60_000;

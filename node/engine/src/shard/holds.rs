@@ -5,8 +5,8 @@ use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Args, Flags, keys};
 
 use super::Shard;
-use crate::commands::Command;
-use crate::session::Session;
+use crate::clients::session::Session;
+use crate::commands::{Command, table};
 
 impl Shard {
     /// Whether there may be keys that nobody may change now.
@@ -30,7 +30,7 @@ impl Shard {
         };
         let (mut db, mut is_held) = (session.db, false);
         for queued in &transaction.queued {
-            let (command, args) = (queued.id.command(), queued.request.args());
+            let (command, args) = (table::entry(queued.id), queued.request.args());
             if command.databases == DatabaseSpec::Selects {
                 let number = args.integer(1).ok().and_then(|n| usize::try_from(n).ok());
                 db = number.filter(|n| *n < self.dbs.count()).unwrap_or(db);

@@ -3,16 +3,14 @@
 //! Nothing expires while the append-only file is read: whether a key was removed when its time was up is written in it. A
 //! snapshot that stands alone is read without the keys whose time is up.
 
-pub mod import;
 mod snapshot;
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Chain, Cursor, Read, Seek, SeekFrom};
-use std::mem;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use std::{fmt, mem};
 
 use almandine_catalog::Args;
 use almandine_catalog::events::Class;
@@ -27,10 +25,10 @@ use tracing::{error, info, warn};
 
 use self::snapshot::SnapshotFile;
 use super::Shard;
+use crate::clients::session::Session;
 use crate::journal::Id;
-use crate::moment::{Moment, now_ms};
+use crate::process::moment::{Moment, now_ms};
 use crate::scripting::functions::Policy;
-use crate::session::Session;
 
 /// Units read between two looks at the clock.
 const UNITS_PER_LOOK: usize = 64;

@@ -3,12 +3,14 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use almandine_catalog::{CommandId, OwnedRequest};
+
 use super::Shard;
 use super::requests::Requests;
-use super::waiting::Waiting;
-use crate::commands::call::Wait;
-use crate::commands::table::{self, CommandId};
-use crate::session::{OwnedRequest, Replies, Session};
+use crate::clients::session::{Replies, Session};
+use crate::commands::table;
+use crate::others::blocked::Waiting;
+use crate::others::wait::Wait;
 use crate::stats::Done;
 
 impl Shard {
@@ -55,7 +57,7 @@ impl Shard {
         session: &Session,
     ) {
         // The requests of a run have been resolved before.
-        if let Ok(id) = table::resolve(requests.args(i)) {
+        if let Ok(id) = table::index().resolve(requests.args(i)) {
             self.stats.log_slow(&Done {
                 id,
                 args: requests.args(i),
@@ -137,8 +139,8 @@ mod tests {
     use super::*;
     use crate::acl::Login;
     use crate::clients::testing::client;
-    use crate::moment::Moment;
     use crate::node::Node;
+    use crate::process::moment::Moment;
     use crate::shard::Progress;
     use crate::stats::Stats;
     use crate::stats::commandlog::Kind;
@@ -167,9 +169,9 @@ mod tests {
         fn new(change: impl FnOnce(&mut Params)) -> Stage {
             let mut params = Params::default();
             change(&mut params);
-            let node = Arc::new(Node::new(params, 1));
+            let node = Arc::new(Node::new(params, table::index(), 1));
             let mut shard = Shard::new(node.clone(), Rc::new(RefCell::default()), 1);
-            shard.stats = Stats::with_clock(&node.params(), clock);
+            shard.stats = Stats::with_clock(&node.params(), table::index(), clock);
             let session = Session::new(client(1), Login::internal());
             node.clients.add(session.client.clone());
             Stage {
@@ -230,7 +232,9 @@ mod tests {
     }
 
     fn id(name: &str) -> CommandId {
-        table::find_full(name.as_bytes()).expect("a command")
+        table::index()
+            .find_full(name.as_bytes())
+            .expect("a command")
     }
 
     #[test]
@@ -318,7 +322,7 @@ mod tests {
             clock() + Duration::from_micros(1500) * LOOKS.get()
         }
         stage.clock = suspended;
-        stage.shard.stats = Stats::with_clock(&stage.shard.params, suspended);
+        stage.shard.stats = Stats::with_clock(&stage.shard.params, table::index(), suspended);
         stage.run(&["get a", "incr n"]);
         assert!(stage.logged(Kind::Slow).is_empty(), "755 microseconds each");
         stage.run(&["get a"]);
@@ -386,7 +390,9 @@ mod tests {
         let mut stage = Stage::new(|_| {});
         let last = |stage: &Stage| {
             let index = stage.session.client.last_command.load(Ordering::Relaxed);
-            CommandId::from_index(index as usize).map(|id| id.command().name)
+            table::index()
+                .id_at(index as usize)
+                .map(|id| table::entry(id).name)
         };
         stage.run(&["ping", "config get port", "get k"]);
         assert_eq!(last(&stage), Some("get"));

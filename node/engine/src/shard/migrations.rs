@@ -1,34 +1,13 @@
-//! Keys on their way to another server (MIGRATE): nobody changes them until it has answered.
+//! What the shard does when keys leave for another server (MIGRATE), and when that has answered.
 
-use std::collections::HashMap;
-
+use almandine_catalog::OwnedRequest;
 use almandine_protocol::Reply;
 
 use super::Shard;
-use crate::session::{OwnedRequest, Session};
+use crate::clients::session::Session;
 
 /// Stands for a migration among those who watch keys; ids of clients count from 1.
 const WATCHERS: u64 = 1 << 63;
-
-/// The migrations that are under way.
-#[derive(Debug, Default)]
-pub struct Migrations {
-    running: HashMap<u64, Migration>,
-    last: u64,
-}
-
-/// One of them.
-#[derive(Debug, Clone)]
-pub struct Migration {
-    /// Who waits for it.
-    pub client: u64,
-    /// The number of the database.
-    pub db: usize,
-    /// The keys, in the order in which the other server answers.
-    pub keys: Vec<Vec<u8>>,
-    /// They stay here, too.
-    pub copies: bool,
-}
 
 /// What has come of a migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,38 +18,11 @@ pub struct Moved {
     pub error: Option<String>,
 }
 
-impl Migrations {
-    /// Whether nothing is under way.
-    #[inline]
-    pub fn is_empty(&self) -> bool {
-        self.running.is_empty()
-    }
-
-    /// Keys leave; returns the ticket of the migration.
-    pub fn begin(&mut self, migration: Migration) -> u64 {
-        self.last += 1;
-        self.running.insert(self.last, migration);
-        self.last
-    }
-
-    /// This one cannot begin after all.
-    pub fn cancel(&mut self, ticket: u64) {
-        self.running.remove(&ticket);
-    }
-
-    /// Whether a key is under way.
-    pub fn holds(&self, db: usize, key: &[u8]) -> bool {
-        let mut running = self.running.values();
-        running.any(|migration| migration.db == db && migration.keys.iter().any(|held| held == key))
-    }
-}
-
 impl Shard {
     /// The keys of migrations that begin in this batch are watched: a change that nobody could hold back (a blocked command
     /// that is served, a key that expires) must not be lost.
     pub(super) fn watch_migration(&mut self) {
-        let ticket = self.others.migrations.last;
-        if let Some(migration) = self.others.migrations.running.get(&ticket) {
+        if let Some((ticket, migration)) = self.others.migrations.latest() {
             for key in &migration.keys {
                 self.others
                     .watches
@@ -82,7 +34,7 @@ impl Shard {
 
     /// The other server has answered, or cannot be reached: keys that it has taken are removed, the client is told.
     pub fn finish_migration(&mut self, ticket: u64, moved: Moved) {
-        let Some(migration) = self.others.migrations.running.remove(&ticket) else {
+        let Some(migration) = self.others.migrations.end(ticket) else {
             return;
         };
         let has_changed = self.others.watches.unwatch(WATCHERS | ticket);

@@ -5,21 +5,19 @@
 //!   run(batch) ── dispatch.rs: one request after the other
 //!       ├── who may run what     admission.rs   routing.rs   slots, and what goes with them      eviction.rs  memory
 //!       ├── running it           executor.rs    programs.rs   EXEC and scripts    measure.rs   how long it takes      ahead.rs     keys of the requests to come
-//!       ├── who must wait        blocked.rs, waiting.rs      for a key              deciding.rs  for a decision of the cluster
+//!       ├── who must wait        waiting.rs     for a key              deciding.rs  for a decision of the cluster
 //!       │                        holds.rs       for keys that are saved (snapshot.rs) or moved (migrations.rs)
-//!       ├── who is told          others.rs ── watch.rs, tracking.rs, monitors.rs ── outgoing.rs, sent after the batch
-//!       └── what has changed     commands/changes.rs ──▶ the journal
+//!       ├── who is told          observers.rs ──▶ others/, sent after the batch
+//!       └── what has changed     journal/changes.rs ──▶ the journal
 //!
 //!   role.rs           whom it follows, or leads          following.rs, replay.rs   the stream of its primary
 //!   loading.rs        what is on the disk                share.rs                  which slots it has, if there are several shards
-//!   cluster_state.rs  the cluster as the shard sees it   foreign.rs                who speaks another protocol
+//!   report.rs         what it tells of itself            foreign.rs                who speaks another protocol
 //!   housekeeping.rs   what each tick does                expiry.rs                 keys and fields whose time is up
 //! ```
 
 mod admission;
 mod ahead;
-pub mod blocked;
-mod cluster_state;
 mod crowding;
 mod deciding;
 pub mod dispatch;
@@ -33,48 +31,40 @@ pub mod housekeeping;
 pub mod loading;
 mod measure;
 pub mod migrations;
-mod monitors;
-mod others;
-mod outgoing;
+mod observers;
 mod programs;
 mod replay;
+mod report;
 mod requests;
-pub(crate) mod role;
+mod role;
 mod routing;
 pub mod share;
 pub mod snapshot;
-pub mod tracking;
 pub mod waiting;
-pub mod watch;
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use almandine_catalog::CommandId;
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_storage::{Access, Databases, Rng, Thresholds};
+pub use requests::{Progress, Requests, Stop};
 
 use self::ahead::Prefetcher;
-use crate::commands::table::CommandId;
-use crate::commands::{Changes, Wait};
-use crate::moment::Moment;
+use crate::cluster::ClusterState;
+use crate::cluster::spread::Holding;
+use crate::commands::table;
+use crate::journal::Changes;
 use crate::node::Node;
-use crate::pubsub::Subscriptions;
+use crate::others::OtherClients;
+use crate::others::pubsub::Subscriptions;
+use crate::others::wait::Wait;
+use crate::process::moment::Moment;
 use crate::replication::Standing;
-use crate::report::keyspace::Holding;
-use crate::scripting::Scripting;
+use crate::scripting::{Program, Scripting};
 use crate::stats::Stats;
-pub use blocked::{Blocked, Waiter};
-pub use cluster_state::ClusterState;
-pub use migrations::Migrations;
-pub use monitors::Monitors;
-pub use others::OtherClients;
-pub use outgoing::{Next, Outgoing, Parcel};
-pub use programs::Program;
-pub use requests::{Progress, Requests, Stop};
-pub use tracking::{Tracking, Tracks};
-pub use watch::Watches;
 
 /// See the module.
 pub struct Shard {
@@ -88,10 +78,12 @@ pub struct Shard {
     pub(crate) others: OtherClients,
     /// Its place in the cluster.
     pub(crate) cluster: ClusterState,
+    /// Clients that wait for a decision of the cluster.
+    undecided: deciding::Undecided,
     /// Whether everything is with it that is the node's, or only keys of slots.
     is_first: bool,
     share: share::Share,
-    /// Of a shard beside the first: see [`Spread::hold`](crate::spread::Spread::hold).
+    /// Of a shard beside the first: see [`Spread::hold`](crate::cluster::spread::Spread::hold).
     said_to_hold: Holding,
     pub(crate) waiting: Option<Wait>,
     pub(crate) program: Option<Program>,
@@ -158,7 +150,8 @@ impl Shard {
             rng: Rng::new(seed),
             now_ms: 0,
             others: OtherClients::listening(pubsub),
-            cluster: ClusterState::of(&node),
+            cluster: ClusterState::of(node.cluster.as_ref(), node.mode().shows_slots()),
+            undecided: deciding::Undecided::default(),
             is_first: true,
             share: share::Share::All,
             said_to_hold: Holding::default(),
@@ -180,7 +173,7 @@ impl Shard {
             housekeeping: housekeeping::Housekeeping::default(),
             expiry: expiry::Expiry::default(),
             eviction: eviction::Eviction::default(),
-            stats: Stats::new(&params),
+            stats: Stats::new(&params, table::index()),
             snapshot: None,
             foreign: foreign::Foreign::default(),
             params,
@@ -213,7 +206,7 @@ impl Shard {
             self.collect_effects();
         }
         // After the effects: what goes with a slot is journalled.
-        if !is_spread && self.cluster.is_outdated(&self.node) {
+        if !is_spread && self.cluster.is_outdated(self.node.cluster.as_ref()) {
             self.look_at_cluster_view();
         }
         self.look_at_lease(now.at);

@@ -19,23 +19,15 @@ use super::Shard;
 use super::eviction::EvictionProgress;
 use super::executor::execute_in_sight;
 use crate::acl::{Context, Denial, Reason};
-use crate::commands::Wait;
-use crate::moment::Moment;
-use crate::scripting::{Running, Script};
-use crate::session::{Queued, Session};
+use crate::clients::session::{Queued, Session};
+use crate::commands::table;
+use crate::others::wait::Wait;
+use crate::process::moment::Moment;
+use crate::scripting::{Program, Running, Script};
 use crate::stats::Done;
 
 /// Commands that a script calls between two looks at the clock.
 const CALLS_PER_LOOK: u32 = 64;
-
-/// What a command consists of.
-#[derive(Debug)]
-pub enum Program {
-    /// The queue of a transaction.
-    Transaction(Vec<Queued>),
-    /// A script or a function.
-    Script(Script),
-}
 
 /// A program on its way.
 struct Execution {
@@ -165,7 +157,7 @@ impl Shard {
             self.stats.rejected(Some(queued.id), &fault);
             return Reply::new(out, session.version).error(fault.text_bytes());
         }
-        let mut call = self.call(queued.id.command(), args, session, out);
+        let mut call = self.call(table::entry(queued.id), args, session, out);
         call.in_exec = true;
         execute_in_sight(&mut call);
         if let Some(Program::Script(script)) = self.program.take() {

@@ -7,12 +7,12 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use almandine_catalog::{Args, Fault};
+use almandine_catalog::{Args, Fault, index};
 
 use super::Shard;
 use super::executor::execute;
+use crate::clients::session::Session;
 use crate::commands::{Command, table};
-use crate::session::Session;
 
 /// A request that was carried out elsewhere and cannot be here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,7 +97,7 @@ impl Shard {
 
 /// The command, if it is one that can be run with so many arguments.
 fn known(args: Args<'_>) -> Result<&'static Command, Fault> {
-    let command = table::resolve_written(args)?.command();
-    table::check_arity(command, args.len())?;
+    let command = table::entry(table::index().resolve_written(args)?);
+    index::check_arity(command, args.len())?;
     Ok(command)
 }

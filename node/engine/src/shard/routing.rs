@@ -7,7 +7,8 @@ mod tests;
 use std::sync::Arc;
 use std::time::Instant;
 
-use almandine_catalog::{Args, Channels, Fault, Flags, Traits, keys};
+use almandine_catalog::channels::Kind;
+use almandine_catalog::{Args, Channels, Fault, Flags, OwnedRequest, Traits, conditions, keys};
 use almandine_cluster::frame::Publish;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{self, Down, Presence, Redirection};
@@ -15,13 +16,11 @@ use almandine_protocol::Reply;
 use almandine_storage::Databases;
 
 use super::Shard;
+use crate::clients::pause::{PauseScope, Purpose};
+use crate::clients::session::{Session, Transaction};
 use crate::cluster::ClusterView;
-use crate::cluster_errors::redirected;
-use crate::commands::Command;
-use crate::commands::transactions::condition_keys;
-use crate::pause::{PauseScope, Purpose};
-use crate::pubsub::Kind;
-use crate::session::{OwnedRequest, Session, Transaction};
+use crate::cluster::errors::redirected;
+use crate::commands::{Command, table};
 
 /// Keys that are removed with one DEL.
 const KEYS_PER_DEL: usize = 64;
@@ -98,9 +97,9 @@ fn presence(
     match queued {
         None => each_name(command, args, |name| names.push(name)),
         Some(transaction) => {
-            names.extend(condition_keys(args).map(|(_, key)| key));
+            names.extend(conditions::keys(args).map(|(_, key)| key));
             for queued in &transaction.queued {
-                let (command, args) = (queued.id.command(), queued.request.args());
+                let (command, args) = (table::entry(queued.id), queued.request.args());
                 each_name(command, args, |name| names.push(name));
             }
         }
@@ -179,9 +178,9 @@ impl Shard {
                 each_name(command, args, |name| slots.note_key(dbs, name));
             }
             Some(transaction) => {
-                condition_keys(args).for_each(|(_, key)| slots.note(key));
+                conditions::keys(args).for_each(|(_, key)| slots.note(key));
                 for queued in &transaction.queued {
-                    let command = queued.id.command();
+                    let command = table::entry(queued.id);
                     flags |= command.flags;
                     is_channel |= is_shard_pubsub(command);
                     slots.note_cursor(command, queued.request.args());
@@ -270,7 +269,9 @@ impl Shard {
     /// The cluster is another one: clients must not wait here for what will happen elsewhere, nor listen.
     #[cold]
     pub(super) fn look_at_cluster_view(&mut self) {
-        let before = self.cluster.look(&self.node);
+        let before = self
+            .cluster
+            .look(self.node.cluster.as_ref(), self.node.mode().shows_slots());
         if !self.is_first || !self.cluster.shows_slots() {
             // The first shard gathers for what follows from it; without slots nothing does.
             return;
@@ -361,7 +362,7 @@ impl Shard {
                 continue;
             };
             let call = view::Call {
-                is_write: waiter.waiting.id.command().flags.contains(Flags::WRITE),
+                is_write: table::entry(waiter.waiting.id).flags.contains(Flags::WRITE),
                 // It has come in before: an open slot may still get the key.
                 is_asking: true,
                 is_readonly: waiter.session.is_readonly,

@@ -8,16 +8,15 @@
 
 use std::ops::Range;
 
-use almandine_catalog::{Args, Flags, Traits, keys};
+use almandine_catalog::{Args, Flags, Traits, index, keys};
 use almandine_cluster::slot::Slot;
 use almandine_storage::KeyTransfer;
 
-use super::{Shard, Tracks};
+use super::Shard;
+use crate::clients::session::{Session, Tracks};
+use crate::cluster::spread::{Holding, SlotRanges};
 use crate::commands::{Command, Run, table};
 use crate::replication::Failover;
-use crate::report::keyspace::Holding;
-use crate::session::Session;
-use crate::spread::SlotRanges;
 use crate::stats::tally::Tally;
 
 /// Which slots a shard has.
@@ -47,7 +46,7 @@ pub fn place(args: Args<'_>, session: &Session) -> Place {
     let Ok((_, command)) = table::resolve_entry(args) else {
         return Place::First;
     };
-    if table::check_arity(command, args.len()).is_err() {
+    if index::check_arity(command, args.len()).is_err() {
         return Place::First;
     }
     if keys::has_keys(command) {
@@ -119,7 +118,8 @@ impl Shard {
     /// Whether what happens next must see all slots: what the node may do, or what the cluster is, has changed.
     #[inline]
     pub fn must_gather(&self) -> bool {
-        self.cluster.is_outdated(&self.node) || self.node.params_changed(&self.params)
+        self.cluster.is_outdated(self.node.cluster.as_ref())
+            || self.node.params_changed(&self.params)
     }
 
     /// Whether a shard without all slots may not run a request.
@@ -153,6 +153,7 @@ impl Shard {
             && self.others.migrations.is_empty()
             && self.snapshot.is_none()
             && self.cluster.is_quiet()
+            && self.undecided.is_empty()
             && !self.is_busy();
         let is_free = self.is_serving()
             && leads
@@ -240,12 +241,13 @@ impl Shard {
 
 #[cfg(test)]
 mod tests {
+    use almandine_catalog::OwnedRequest;
     use almandine_catalog::params::Params;
 
     use super::*;
     use crate::acl::{Accounts, Login};
+    use crate::clients::session::Transaction;
     use crate::clients::testing::client;
-    use crate::session::{OwnedRequest, Transaction};
 
     fn place_of(line: &str, session: &Session) -> Place {
         let request = OwnedRequest::new(
@@ -263,7 +265,7 @@ mod tests {
 
     #[test]
     fn light_commands_have_no_keys() {
-        let commands = table::ids().map(table::CommandId::command);
+        let commands = table::index().ids().map(table::entry);
         for command in commands.filter(|command| command.traits.contains(Traits::LIGHT)) {
             assert!(command.keys.is_empty(), "{}", command.name);
         }
@@ -344,7 +346,7 @@ mod tests {
             |session| {
                 let mut params = Params::default();
                 params.set("requirepass", &[b"secret"]).unwrap();
-                session.login = Login::new(&Accounts::new(&params));
+                session.login = Login::new(&Accounts::new(&params, table::index()));
             },
             |session| session.transaction = Some(Transaction::default()),
             |session| session.watched = 1,

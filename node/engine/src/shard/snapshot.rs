@@ -17,7 +17,7 @@ use almandine_storage::{Databases, Form};
 use self::output::Output;
 use super::Shard;
 use super::eviction::room_for_snapshot;
-use crate::memory;
+use crate::process::memory;
 
 /// What is done between two looks at the clock, bytes looked at.
 const STEP: usize = 4 << 10;

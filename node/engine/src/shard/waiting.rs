@@ -1,60 +1,15 @@
 //! Serving the clients that wait in a blocking command.
 
-use std::time::Duration;
-
 use almandine_protocol::Reply;
 use almandine_storage::Kind;
 
-use super::blocked::Waiter;
 use super::executor::execute;
 use super::requests::Requests;
 use super::{Journalled, Shard};
 use crate::acl::Context;
-use crate::commands::Services;
-use crate::commands::call::Wait;
-use crate::commands::table::CommandId;
-use crate::session::{OwnedRequest, Replies, Session};
-use crate::stats::{Done, Stats};
-
-/// A command that waits, with all that is needed to run it again.
-#[derive(Debug, Clone)]
-pub struct Waiting {
-    /// Its number.
-    pub id: CommandId,
-    /// Its arguments.
-    pub request: OwnedRequest,
-    /// Bytes of the request on the wire.
-    pub request_bytes: usize,
-    /// Time it has taken so far; waiting is not counted.
-    pub took: Duration,
-    /// What it waits for.
-    pub wait: Wait,
-}
-
-impl Waiter {
-    /// Counts the command: it has its answer of `reply_bytes`, an error with the code word `failed` or none.
-    pub fn acl(&self, stats: &mut Stats, reply_bytes: usize, failed: Option<&str>, now_ms: i64) {
-        let Waiting {
-            id,
-            request,
-            request_bytes,
-            took,
-            ..
-        } = &self.waiting;
-        if let Some(code) = failed {
-            stats.failed(id.command(), code);
-        }
-        stats.executed(Done {
-            id: *id,
-            args: request.args(),
-            client: &self.session.client,
-            took: *took,
-            request_bytes: *request_bytes,
-            reply_bytes,
-            now_ms,
-        });
-    }
-}
+use crate::clients::session::{Replies, Session};
+use crate::commands::{Services, table};
+use crate::others::blocked::{Waiter, Waiting};
 
 impl Shard {
     pub(super) fn block(&mut self, waiting: Waiting, session: &Session) {
@@ -163,7 +118,7 @@ impl Shard {
         };
         let (id, request) = (waiter.waiting.id, waiter.waiting.request.clone());
         let session = waiter.session.clone();
-        self.must_wait(id.command(), request.args(), &session)
+        self.must_wait(table::entry(id), request.args(), &session)
     }
 
     /// Runs the command of a blocked client again if it waits for a value of `kind`; none = the key has gone.
@@ -183,11 +138,11 @@ impl Shard {
         let mut session = waiter.session.clone();
         let (mut out, db, began) = (Vec::new(), session.db, self.stats.now());
         if let Err(denial) = self.permit_now(id, request.args(), &mut session, Context::TopLevel) {
-            let refusal = session.login.user().refusal(denial, id.command());
+            let refusal = session.login.user().refusal(denial, table::entry(id));
             Reply::new(&mut out, session.version).error(refusal.text_bytes());
             return self.release_as(client, out, Some(refusal.code()));
         }
-        execute(&mut self.call(id.command(), request.args(), &mut session, &mut out));
+        execute(&mut self.call(table::entry(id), request.args(), &mut session, &mut out));
         let took = self.stats.now().saturating_duration_since(began);
         if let Some(waiter) = self.others.blocked.get_mut(client) {
             waiter.waiting.took += took;
@@ -242,7 +197,7 @@ impl Shard {
         if matches!(waiter.session.replies, Replies::Off | Replies::SkipThis) {
             answer.clear();
         }
-        waiter.acl(&mut self.stats, answer.len(), failed, self.now_ms);
+        waiter.count(&mut self.stats, answer.len(), failed, self.now_ms);
         self.others.outgoing.unblock(&waiter.session.client, answer);
     }
 }

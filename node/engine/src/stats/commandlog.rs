@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, Flags, Secrets};
+use almandine_catalog::{Args, Command, Description, Flags, Secrets};
 
 use super::Done;
-use crate::commands::Command;
 
 /// What stands in place of a password.
 const REDACTED: &[u8] = b"(redacted)";
@@ -111,7 +110,7 @@ impl CommandLog {
     }
 
     /// Logs a command that is done where it belongs.
-    pub fn consider(&mut self, done: &Done<'_>) {
+    pub fn consider(&mut self, command: &Description, done: &Done<'_>) {
         let values = [
             micros(done.took),
             done.request_bytes as u64,
@@ -119,7 +118,7 @@ impl CommandLog {
         ];
         for (log, value) in self.logs.iter_mut().zip(values) {
             if log.wants(value) {
-                log.push(done, value, self.kept);
+                log.push(command, done, value, self.kept);
             }
         }
     }
@@ -154,8 +153,7 @@ impl Log {
     }
 
     #[cold]
-    fn push(&mut self, done: &Done<'_>, value: u64, kept: Kept) {
-        let command = done.id.command();
+    fn push(&mut self, command: &Description, done: &Done<'_>, value: u64, kept: Kept) {
         if command.flags.contains(Flags::SKIP_SLOWLOG) {
             return;
         }
@@ -183,7 +181,10 @@ fn micros(time: Duration) -> u64 {
 }
 
 /// The arguments with passwords made out.
-pub fn without_secrets<'a>(command: &'a Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> {
+pub fn without_secrets<'a, H>(
+    command: &'a Command<H>,
+    args: Args<'a>,
+) -> impl Iterator<Item = &'a [u8]> {
     (0..args.len()).map(move |i| match is_secret(command, args, i) {
         true => REDACTED,
         false => args.at(i),
@@ -192,7 +193,7 @@ pub fn without_secrets<'a>(command: &'a Command, args: Args<'a>) -> impl Iterato
 
 impl Kept {
     /// The arguments as they are logged: not too many, not too long, no passwords.
-    fn shorten(self, command: &Command, args: Args<'_>) -> Vec<Vec<u8>> {
+    fn shorten(self, command: &Description, args: Args<'_>) -> Vec<Vec<u8>> {
         let kept = match args.len() > self.arguments {
             true => self.arguments.saturating_sub(1),
             false => args.len(),
@@ -217,7 +218,7 @@ impl Kept {
 }
 
 /// Whether argument `i` tells a password.
-fn is_secret(command: &Command, args: Args<'_>, i: usize) -> bool {
+fn is_secret<H>(command: &Command<H>, args: Args<'_>, i: usize) -> bool {
     let follows = |word: &str, by: usize| args.is(i.wrapping_sub(by), word);
     match command.secrets {
         Secrets::None => false,
@@ -275,12 +276,12 @@ mod tests {
 
     fn shortened(words: &[Vec<u8>]) -> Vec<String> {
         with_request(words, |args| {
-            let id = table::resolve(args).expect("a command");
+            let id = table::index().resolve(args).expect("a command");
             let kept = Kept {
                 arguments: 32,
                 bytes: 128,
             };
-            let words = kept.shorten(id.command(), args).into_iter();
+            let words = kept.shorten(&table::index()[id], args).into_iter();
             words
                 .map(|word| String::from_utf8(word).expect("text"))
                 .collect()
@@ -293,15 +294,19 @@ mod tests {
         log.configure(params);
         with_request(&words("get k"), |args| {
             for time in times {
-                log.consider(&Done {
-                    id: table::find(b"get").expect("GET exists"),
-                    args,
-                    client: &client,
-                    took: Duration::from_micros(*time),
-                    request_bytes: 20,
-                    reply_bytes: 5,
-                    now_ms: 1_000_000_000_999,
-                });
+                let id = table::index().find(b"get").expect("GET exists");
+                log.consider(
+                    &table::index()[id],
+                    &Done {
+                        id,
+                        args,
+                        client: &client,
+                        took: Duration::from_micros(*time),
+                        request_bytes: 20,
+                        reply_bytes: 5,
+                        now_ms: 1_000_000_000_999,
+                    },
+                );
             }
         });
         log

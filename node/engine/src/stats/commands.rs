@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use almandine_catalog::CommandId;
 use hdrhistogram::Histogram;
-
-use crate::commands::table::{self, CommandId};
 
 /// Times are kept with two digits, from a nanosecond to a second; longer ones count as a second. As Redis does, so that
 /// the same tools draw the same curves.
@@ -44,18 +43,17 @@ pub struct Distribution {
     pub steps: Vec<(u64, u64)>,
 }
 
-impl Default for CommandStats {
-    fn default() -> Self {
+impl CommandStats {
+    /// Nothing is counted yet of so many commands.
+    pub fn new(commands: usize) -> Self {
         let rows = std::iter::repeat_with(Row::default);
         CommandStats {
-            rows: rows.take(table::count()).collect(),
+            rows: rows.take(commands).collect(),
             calls: 0,
             tracks_latency: true,
         }
     }
-}
 
-impl CommandStats {
     /// A command ran `count` times and took `each` time.
     pub fn record(&mut self, id: CommandId, count: u64, each: Duration) {
         let nanos = u64::try_from(each.as_nanos()).unwrap_or(u64::MAX);
@@ -110,7 +108,7 @@ impl CommandStats {
     pub fn take(&mut self) -> CommandStats {
         let fresh = CommandStats {
             tracks_latency: self.tracks_latency,
-            ..CommandStats::default()
+            ..CommandStats::new(self.rows.len())
         };
         std::mem::replace(self, fresh)
     }
@@ -198,15 +196,16 @@ fn distribution(histogram: &Histogram<u64>) -> Distribution {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::table;
 
     fn get() -> CommandId {
-        table::find(b"get").expect("GET exists")
+        table::index().find(b"get").expect("GET exists")
     }
 
     #[test]
     fn a_distribution_has_the_steps_of_redis() {
         // Redis's answers to LATENCY HISTOGRAM are 1, 2, 4, 8, 16, 33, 66, ... microseconds.
-        let mut stats = CommandStats::default();
+        let mut stats = CommandStats::new(table::index().count());
         for exponent in 0..=20 {
             let nanos = FIRST_STEP_NS << exponent;
             stats.record(get(), 1, Duration::from_nanos(nanos));
@@ -220,7 +219,7 @@ mod tests {
 
     #[test]
     fn a_distribution_counts_up_and_leaves_out_empty_steps() {
-        let mut stats = CommandStats::default();
+        let mut stats = CommandStats::new(table::index().count());
         stats.record(get(), 7, Duration::from_nanos(300));
         stats.record(get(), 2, Duration::from_micros(3));
         stats.record(get(), 1, Duration::from_micros(100));
@@ -234,7 +233,7 @@ mod tests {
 
     #[test]
     fn percentiles_show_the_end_of_their_bucket() {
-        let mut stats = CommandStats::default();
+        let mut stats = CommandStats::new(table::index().count());
         stats.record(get(), 1, Duration::from_micros(6));
         // Redis prints p50=6.015 for a call of 6 microseconds.
         assert_eq!(stats.row(get()).percentile(50.0), Some(6.015));
@@ -242,7 +241,7 @@ mod tests {
 
     #[test]
     fn times_beyond_a_second_count_as_a_second_in_the_histogram_alone() {
-        let mut stats = CommandStats::default();
+        let mut stats = CommandStats::new(table::index().count());
         stats.record(get(), 2, Duration::from_secs(3));
         assert_eq!(stats.row(get()).micros(), 6_000_000);
         let percentile = stats.row(get()).percentile(100.0).expect("kept");
@@ -256,7 +255,7 @@ mod tests {
     fn without_tracking_no_time_is_kept_but_the_sum() {
         let mut stats = CommandStats {
             tracks_latency: false,
-            ..CommandStats::default()
+            ..CommandStats::new(table::index().count())
         };
         stats.record(get(), 3, Duration::from_micros(2));
         assert_eq!(stats.row(get()).distribution(), None);

@@ -5,11 +5,10 @@
 
 use std::collections::HashMap;
 
-use almandine_catalog::{Args, keys};
+use almandine_catalog::{Args, Description, keys};
 
 use super::Done;
 use super::process::CpuTime;
-use crate::commands::Command;
 
 /// Keys that are remembered for each that is shown.
 const REMEMBERED: usize = 8;
@@ -106,19 +105,19 @@ impl HotKeys {
     }
 
     /// A command is done.
-    pub fn count(&mut self, done: &Done<'_>) {
+    pub fn count(&mut self, command: &Description, done: &Done<'_>) {
         let micros = u64::try_from(done.took.as_micros()).unwrap_or(u64::MAX);
         let bytes = (done.request_bytes + done.reply_bytes) as u64;
         self.micros = self.micros.saturating_add(micros);
         self.bytes = self.bytes.saturating_add(bytes);
         self.seen += 1;
         if self.seen.is_multiple_of(self.plan.ratio.max(1)) {
-            self.share(done.id.command(), done.args, micros, bytes);
+            self.share(command, done.args, micros, bytes);
         }
     }
 
     /// All keys of a command bear its costs together.
-    fn share(&mut self, command: &Command, args: Args<'_>, micros: u64, bytes: u64) {
+    fn share(&mut self, command: &Description, args: Args<'_>, micros: u64, bytes: u64) {
         let mut keys = Vec::new();
         // What has no clear keys has been refused.
         let _ = keys::each(command, args, |key| keys.extend(args.get(key.at)));

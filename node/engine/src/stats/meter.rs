@@ -8,12 +8,10 @@
 
 use std::time::{Duration, Instant};
 
-use almandine_catalog::Flags;
 use almandine_catalog::params::Params;
+use almandine_catalog::{CommandId, CommandIndex, Description, Flags};
 
 use super::commands::CommandStats;
-use crate::commands::Command;
-use crate::commands::table::{self, CommandId};
 
 /// A request or reply beyond this takes time of its own, bytes.
 const LARGE: usize = 16 * 1024;
@@ -21,6 +19,7 @@ const LARGE: usize = 16 * 1024;
 /// See the module.
 #[derive(Debug)]
 pub struct Meter {
+    index: &'static CommandIndex,
     /// What is measured alone.
     pub limits: Limits,
     /// The end of what is booked: the open run began here.
@@ -106,18 +105,19 @@ impl Limits {
 
 impl Meter {
     /// Nothing is measured yet.
-    pub fn new(now: Instant) -> Self {
+    pub fn new(index: &'static CommandIndex, now: Instant) -> Self {
         let idle = Cell {
             count: 0,
             is_quick: false,
         };
         let mut meter = Meter {
+            index,
             limits: Limits::new(&Params::default()),
             since: now,
             is_stale: false,
             bytes: usize::MAX,
             all_join: false,
-            cells: vec![idle; table::count()].into(),
+            cells: vec![idle; index.count()].into(),
             ids: Vec::new(),
             first: 0,
             begun: now,
@@ -131,8 +131,8 @@ impl Meter {
     pub fn configure(&mut self, limits: Limits) {
         self.limits = limits;
         self.all_join = false;
-        for id in table::ids() {
-            self.cells[id.index()].is_quick = !limits.everything && is_quick(id.command());
+        for id in self.index.ids() {
+            self.cells[id.index()].is_quick = !limits.everything && is_quick(&self.index[id]);
         }
     }
 
@@ -233,7 +233,7 @@ impl Meter {
 /// FAST is Redis's word for commands that never take long by themselves. SET has not got it, because it may free an old
 /// value; here that is done elsewhere, so single steps on a key are quick too. A command that waits takes its time, and
 /// one that governs the server is worth a look at the clock.
-fn is_quick(command: &Command) -> bool {
+fn is_quick(command: &Description) -> bool {
     let flags = command.flags;
     let is_short =
         flags.contains(Flags::FAST) || (command.complexity == "O(1)" && !command.keys.is_empty());
@@ -243,9 +243,12 @@ fn is_quick(command: &Command) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::table;
 
     fn id(name: &str) -> CommandId {
-        table::find_full(name.as_bytes()).expect("a command")
+        table::index()
+            .find_full(name.as_bytes())
+            .expect("a command")
     }
 
     fn micros(n: u64) -> Duration {
@@ -255,14 +258,14 @@ mod tests {
     fn meter(change: impl FnOnce(&mut Params)) -> Meter {
         let mut params = Params::default();
         change(&mut params);
-        let mut meter = Meter::new(Instant::now());
+        let mut meter = Meter::new(table::index(), Instant::now());
         meter.configure(Limits::new(&params));
         meter
     }
 
     #[test]
     fn a_run_shares_its_time_equally_among_its_commands() {
-        let (mut meter, mut commands) = (meter(|_| {}), CommandStats::default());
+        let (mut meter, mut commands) = (meter(|_| {}), CommandStats::new(table::index().count()));
         let start = meter.since;
         meter.begin(start, 5, usize::MAX);
         for (i, name) in ["get", "set", "get", "get"].into_iter().enumerate() {
@@ -279,7 +282,7 @@ mod tests {
 
     #[test]
     fn what_is_measured_alone_begins_where_the_run_before_it_ended() {
-        let (mut meter, mut commands) = (meter(|_| {}), CommandStats::default());
+        let (mut meter, mut commands) = (meter(|_| {}), CommandStats::new(table::index().count()));
         let start = meter.since;
         meter.begin(start, 0, usize::MAX);
         meter.join(id("get"), 0);

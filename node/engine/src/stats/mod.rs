@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use almandine_catalog::params::Params;
-use almandine_catalog::{Args, Fault, Flags};
+use almandine_catalog::{Args, CommandId, CommandIndex, Fault, Flags};
 use almandine_storage::Databases;
 
 use self::commandlog::CommandLog;
@@ -37,15 +37,15 @@ use self::meter::{Batches, Limits, Meter};
 use self::rates::{Rates, Readings};
 use self::traffic::Traffic;
 use crate::clients::Client;
-use crate::commands::Command;
-use crate::commands::table::{self, CommandId};
-use crate::memory;
+use crate::process::memory;
 
 /// How often rates and the peak of memory are sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// See the module.
 pub struct Stats {
+    /// The commands that are counted.
+    pub index: &'static CommandIndex,
     /// Calls and times.
     pub commands: CommandStats,
     /// Error replies.
@@ -131,21 +131,26 @@ pub struct Done<'a> {
 
 impl Stats {
     /// Nothing is counted yet.
-    pub fn new(params: &Params) -> Self {
-        Stats::with_clock(params, Instant::now)
+    pub fn new(params: &Params, index: &'static CommandIndex) -> Self {
+        Stats::with_clock(params, index, Instant::now)
     }
 
     /// As [`Stats::new`], with a clock of one's own.
-    pub fn with_clock(params: &Params, clock: fn() -> Instant) -> Self {
+    pub fn with_clock(
+        params: &Params,
+        index: &'static CommandIndex,
+        clock: fn() -> Instant,
+    ) -> Self {
         let now = clock();
         let mut stats = Stats {
-            commands: CommandStats::default(),
+            index,
+            commands: CommandStats::new(index.count()),
             errors: ErrorStats::default(),
             log: CommandLog::default(),
             hot_keys: None,
             latency: LatencyMonitor::default(),
             rates: Rates::default(),
-            meter: Meter::new(now),
+            meter: Meter::new(index, now),
             keyspace: Keyspace::default(),
             evicted_clients: 0,
             batches_of_others: 0,
@@ -204,12 +209,12 @@ impl Stats {
         }
     }
 
-    /// A command answers with an error.
+    /// The command of this name answers with an error.
     #[cold]
-    pub fn failed(&mut self, command: &Command, code: &str) {
+    pub fn failed(&mut self, command: &str, code: &str) {
         self.errors.count(code);
         // Failures are rare: the number of the command is not carried along for them.
-        if let Some(id) = table::find_full(command.name.as_bytes()) {
+        if let Some(id) = self.index.find_full(command.as_bytes()) {
             self.commands.failed(id);
         }
     }
@@ -218,7 +223,8 @@ impl Stats {
     pub fn executed(&mut self, done: Done<'_>) {
         self.commands.record(done.id, 1, done.took);
         bump(&done.client.commands, 1);
-        let event = match done.id.command().flags.contains(Flags::FAST) {
+        let command = &self.index[done.id];
+        let event = match command.flags.contains(Flags::FAST) {
             true => latency::FAST_COMMAND,
             false => latency::COMMAND,
         };
@@ -226,9 +232,9 @@ impl Stats {
         if let Some(keys) = &mut self.hot_keys
             && keys.is_on(done.now_ms)
         {
-            keys.count(&done);
+            keys.count(command, &done);
         }
-        self.log.consider(&done);
+        self.log.consider(command, &done);
     }
 
     /// Books the open run of commands of `client`. Where each of them counts as slow, says how long each took: the caller
@@ -245,7 +251,7 @@ impl Stats {
 
     /// Logs a command of a run that was slow.
     pub fn log_slow(&mut self, done: &Done<'_>) {
-        self.log.consider(done);
+        self.log.consider(&self.index[done.id], done);
     }
 
     /// Takes over what the databases have counted.

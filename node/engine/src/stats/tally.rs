@@ -112,9 +112,12 @@ mod tests {
             latency_monitor_threshold: 5,
             ..Params::default()
         };
-        let get = table::find(b"get").expect("GET exists");
+        let get = table::index().find(b"get").expect("GET exists");
         let mut dbs = Databases::new(1, Layout::Whole, 1);
-        let (mut one, mut other) = (Stats::new(&params), Stats::new(&params));
+        let (mut one, mut other) = (
+            Stats::new(&params, table::index()),
+            Stats::new(&params, table::index()),
+        );
         for stats in [&mut one, &mut other] {
             stats.commands.record(get, 3, Duration::from_micros(2));
             stats.commands.failed(get);

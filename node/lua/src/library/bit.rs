@@ -5,7 +5,8 @@ use std::ffi::c_int;
 use mlua::ffi;
 
 use super::set_library;
-use crate::raw::{self, Function, State};
+use crate::vm::raw;
+use crate::vm::raw::{Function, State};
 
 const FUNCTIONS: [(&[u8], Function); 12] = [
     (b"tobit", tobit),

@@ -7,8 +7,9 @@ use std::ffi::{c_int, c_void};
 
 use mlua::ffi;
 
-use crate::exchange::Exchange;
-use crate::raw::{self, Function, State};
+use crate::vm::exchange::Exchange;
+use crate::vm::raw;
+use crate::vm::raw::{Function, State};
 
 const FUNCTIONS: [(&[u8], Function); 10] = [
     (b"encode", encode::encode),

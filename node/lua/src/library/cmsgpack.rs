@@ -5,9 +5,9 @@ mod unpack;
 
 use mlua::ffi;
 
-use crate::api::set_function;
-use crate::exchange::Exchange;
-use crate::raw::{self, Function, State};
+use crate::vm::exchange::{Exchange, set_function};
+use crate::vm::raw;
+use crate::vm::raw::{Function, State};
 
 const FUNCTIONS: [(&[u8], Function); 4] = [
     (b"pack", pack::pack),

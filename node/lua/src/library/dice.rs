@@ -4,9 +4,9 @@ use std::ffi::c_int;
 
 use mlua::ffi;
 
-use crate::api::set_function;
-use crate::exchange::Exchange;
-use crate::raw::{self, State};
+use crate::vm::exchange::{Exchange, seeded, set_function};
+use crate::vm::raw;
+use crate::vm::raw::State;
 
 /// The highest number that is thrown.
 const MAX: u64 = i32::MAX as u64;
@@ -19,11 +19,6 @@ pub(super) unsafe fn install(state: State, globals: c_int, exchange: *mut Exchan
         set_function(state, exchange, b"randomseed", randomseed);
         ffi::lua_pop(state, 1);
     }
-}
-
-/// The state that belongs to a seed: that of the generator of POSIX.
-pub(crate) fn seeded(seed: i64) -> u64 {
-    ((seed as u64) & 0xFFFF_FFFF) << 16 | 0x330E
 }
 
 fn throw(dice: &mut u64) -> u64 {

@@ -5,8 +5,8 @@ use std::mem::MaybeUninit;
 
 use mlua::ffi;
 
-use crate::raw::{self, Function, State};
-use crate::sandbox::call_guarded;
+use crate::vm::raw;
+use crate::vm::raw::{Function, State, call_guarded};
 
 /// Most values that `unpack` gives, as many as Lua's stack may hold.
 const UNPACKED_MAX: i64 = 7999;

@@ -13,8 +13,9 @@ use std::ffi::c_int;
 
 use mlua::ffi;
 
-use crate::exchange::Exchange;
-use crate::raw::{self, Function, State};
+use crate::vm::exchange::Exchange;
+use crate::vm::raw;
+use crate::vm::raw::{Function, State};
 
 /// Sets all of it in the table at `globals`.
 ///

@@ -1,6 +1,8 @@
 //! Patterns of Lua 5.1. Lua's own matcher may take longer than anybody lives, and nobody can end it; this one counts its steps,
 //! so that a script rests or is killed in the midst of a match.
 
+use crate::vm::exchange::Choice;
+
 /// Most captures of a pattern.
 const CAPTURES_MAX: usize = 32;
 /// Steps between two looks at the clock.
@@ -31,25 +33,6 @@ pub(crate) enum Length {
 pub(crate) struct Capture {
     pub(crate) start: usize,
     pub(crate) length: Length,
-}
-
-/// What to do when it does not go on: the last of them first.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Choice {
-    /// Forget the last capture.
-    Opened,
-    /// Open a capture again.
-    Closed(usize),
-    /// Go on at another place of text and pattern.
-    Other { at: usize, item: usize },
-    /// Repeat an item once less, down to `least`.
-    Less {
-        least: usize,
-        at: usize,
-        item: usize,
-    },
-    /// Repeat an item once more.
-    More { at: usize, item: usize, end: usize },
 }
 
 /// A text and a pattern. It owns nothing, so an error of Lua may leave it behind.

@@ -8,10 +8,9 @@ use memchr::memmem;
 use mlua::ffi;
 
 use super::patterns::{Length, Matcher, Stop};
-use crate::api::set_function;
-use crate::exchange::Exchange;
-use crate::machine;
-use crate::raw::{self, Function, State};
+use crate::vm::exchange::{Exchange, set_function};
+use crate::vm::raw::{Function, State};
+use crate::vm::{interrupt, raw};
 
 /// Longest pattern, bytes: a match remembers something for each item of it.
 const PATTERN_MAX: usize = 32 << 10;
@@ -136,12 +135,12 @@ unsafe fn end_of_match(state: State, matcher: &mut Matcher<'_>, at: usize) -> Op
     unsafe {
         let exchange: *mut Exchange = Exchange::of(state);
         let mut choices = std::mem::take(&mut (*exchange).choices);
-        let found = matcher.end_of_match(at, &mut choices, || machine::must_end(exchange));
+        let found = matcher.end_of_match(at, &mut choices, || interrupt::must_end(exchange));
         (*exchange).choices = choices;
         match found {
             Ok(end) => end,
             Err(Stop::Malformed(reason)) => raw::fail(state, reason.to_owned()),
-            Err(Stop::Ended) => machine::end(state, exchange),
+            Err(Stop::Ended) => interrupt::end(state, exchange),
         }
     }
 }
@@ -394,8 +393,8 @@ unsafe extern "C-unwind" fn rep(state: State) -> c_int {
             unwatched += part;
             if unwatched >= COPIED {
                 unwatched = 0;
-                if machine::must_end(exchange) {
-                    machine::end(state, exchange);
+                if interrupt::must_end(exchange) {
+                    interrupt::end(state, exchange);
                 }
             }
         }

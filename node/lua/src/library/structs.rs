@@ -4,9 +4,9 @@ use std::ffi::c_int;
 
 use mlua::ffi;
 
-use crate::api::set_function;
-use crate::exchange::Exchange;
-use crate::raw::{self, State};
+use crate::vm::exchange::{Exchange, set_function};
+use crate::vm::raw;
+use crate::vm::raw::State;
 
 /// Widest integer, bytes.
 const INTEGER_MAX: usize = 32;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use actix::{Context, Handler};
 use almandine_catalog::params::Params;
-use almandine_engine::cluster_errors::BUS_PROTECTED;
+use almandine_engine::cluster::errors::BUS_PROTECTED;
 use tracing::warn;
 
 use super::BusActor;

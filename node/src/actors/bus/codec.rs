@@ -9,10 +9,9 @@
 //! changed, comes from a stranger or from another connection has a wrong tag, and one that comes twice a wrong counter.
 //! Nothing in a frame is looked at before its tag is right, but its length and version.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
-use almandine_engine::bus_counters::Fault;
+use almandine_engine::cluster::bus_counters::Fault;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use hmac::{Hmac, Mac};
 use sha2::Sha256;

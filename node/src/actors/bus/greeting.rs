@@ -7,7 +7,7 @@
 //!
 //! Both greetings are in the keys of the two directions, so no frame is any good on another connection or sent back.
 
-use almandine_engine::bus_counters::Fault;
+use almandine_engine::cluster::bus_counters::Fault;
 use hmac::Mac;
 
 use super::codec::{Key, LinkError, NodeId, VERSION};

@@ -31,7 +31,7 @@ use std::time::{Duration, Instant};
 use actix::{
     Actor, Addr, AsyncContext, Context, Handler, Message, Recipient, SpawnHandle, WrapFuture,
 };
-use almandine_engine::bus_counters::{BusCounters, Fault};
+use almandine_engine::cluster::bus_counters::{BusCounters, Fault};
 use bytes::Bytes;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, error, warn};

@@ -34,26 +34,29 @@ use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, Recipient};
 use almandine_catalog::params::{Effect, Params};
 use almandine_cluster::machine::Machine;
 use almandine_cluster::refusal::Refusal;
+use almandine_engine::cluster::change::ClusterChange;
 use almandine_engine::node::Node;
-use almandine_engine::orders::{ClusterChange, FileOrder, Order};
+use almandine_engine::node::orders::{FileOrder, Order};
 
 use self::driver::{ClusterDriver, TICK};
 use self::membership::Membership;
 use self::messages::{
-    Broadcast, ChangeCluster, ForceFailover, HandedOver, ParametersChanged, Propose, SeedsFound,
-    SendToPeer, ShardRecovered, SwitchPrimary, VerdictsChanged,
+    Broadcast, ChangeCluster, ParametersChanged, SeedsFound, ShardRecovered, SwitchPrimary,
 };
 use super::bus::access::{Access, is_here};
 use super::bus::messages::BusReport;
 use super::bus::{BusActor, BusSettings};
 use super::exit_guard::{Child, ChildExited, ExitGuard};
-use super::failure_detector::FailureDetectorActor;
-use super::failure_detector::messages::{Depart, WritesPaused};
+use super::failure_detector::messages::Depart;
+use super::failure_detector::{DetectorAddress, FailureDetectorActor};
+use super::gate::Gates;
 use super::handshake::Handshakes;
-use super::shard::messages::{Decided, PauseWrites, ResumeWrites};
+use super::listener;
+use super::shard::messages::Decided;
 use super::vault::VaultActor;
 use super::vault::messages::Persisted;
-use super::{Tree, listener};
+use crate::actors::failure_detector::messages::DetectorReport;
+use crate::actors::shard::messages::WritesPaused;
 
 /// Mailbox; bounds `send` only.
 const MAILBOX: usize = 4096;
@@ -61,7 +64,9 @@ const MAILBOX: usize = 4096;
 /// See the module.
 pub struct ConfigActor {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    gates: Arc<Gates>,
+    handshakes: Handshakes,
+    detector: DetectorAddress,
     /// Until it is started.
     membership: Option<Membership>,
     driver: Option<ClusterDriver>,
@@ -78,13 +83,17 @@ impl ConfigActor {
     /// Watches over the parameters of `node`, and over its part in the cluster if it has one.
     pub fn new(
         node: Arc<Node>,
-        tree: Arc<Tree>,
+        gates: Arc<Gates>,
+        handshakes: Handshakes,
+        detector: DetectorAddress,
         membership: Option<Membership>,
         parent: Recipient<ChildExited>,
     ) -> Self {
         ConfigActor {
             node,
-            tree,
+            gates,
+            handshakes,
+            detector,
             membership,
             driver: None,
             vault: None,
@@ -130,16 +139,15 @@ impl ConfigActor {
             ExitGuard::new(Child::Bus, self.parent.clone()),
         );
         let exit_guard = ExitGuard::new(Child::FailureDetector, self.parent.clone());
-        let detector =
-            FailureDetectorActor::new(self.node.clone(), self.tree.clone(), me.clone(), exit_guard);
-        let mut driver = ClusterDriver::new(
+        let detector = FailureDetectorActor::new(
             self.node.clone(),
-            me,
-            machine,
-            vault,
-            bus.start(),
-            detector.start(),
+            self.gates.clone(),
+            me.clone().recipient(),
+            exit_guard,
         );
+        let bus = bus.start();
+        let detector = self.detector.get_or_init(|| detector.start()).clone();
+        let mut driver = ClusterDriver::new(self.node.clone(), me, machine, vault, bus, detector);
         driver.begin(effects);
         self.driver = Some(driver);
         ctx.run_interval(TICK, |me, _| me.with_driver(ClusterDriver::tick));
@@ -154,7 +162,7 @@ impl ConfigActor {
             source: params.bind_source_addr.parse().ok(),
             listens: listener::bound_addresses(&params),
             access: self.access(),
-            handshakes: Some(Handshakes::new(self.node.clone(), self.tree.clone())),
+            handshakes: Some(self.handshakes.clone()),
             ..BusSettings::new(identity.node.bytes(), identity.cluster.bytes(), Vec::new())
         }
     }
@@ -323,51 +331,11 @@ impl Handler<SeedsFound> for ConfigActor {
     }
 }
 
-impl Handler<SendToPeer> for ConfigActor {
+impl Handler<DetectorReport> for ConfigActor {
     type Result = ();
 
-    fn handle(&mut self, say: SendToPeer, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.say(say));
-    }
-}
-
-impl Handler<Propose> for ConfigActor {
-    type Result = ();
-
-    fn handle(&mut self, Propose(change): Propose, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.propose(change));
-    }
-}
-
-impl Handler<VerdictsChanged> for ConfigActor {
-    type Result = ();
-
-    fn handle(&mut self, _: VerdictsChanged, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.judged());
-    }
-}
-
-impl Handler<HandedOver> for ConfigActor {
-    type Result = ();
-
-    fn handle(&mut self, outcome: HandedOver, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.handed_over(outcome));
-    }
-}
-
-impl Handler<ForceFailover> for ConfigActor {
-    type Result = ();
-
-    fn handle(&mut self, order: ForceFailover, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.force_failover(order));
-    }
-}
-
-impl Handler<PauseWrites> for ConfigActor {
-    type Result = ();
-
-    fn handle(&mut self, pause: PauseWrites, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.pause_writes(pause));
+    fn handle(&mut self, report: DetectorReport, _: &mut Context<Self>) {
+        self.with_driver(|driver| driver.hear_detector(report));
     }
 }
 
@@ -376,14 +344,6 @@ impl Handler<WritesPaused> for ConfigActor {
 
     fn handle(&mut self, paused: WritesPaused, _: &mut Context<Self>) {
         self.with_driver(|driver| driver.stands_still(paused));
-    }
-}
-
-impl Handler<ResumeWrites> for ConfigActor {
-    type Result = ();
-
-    fn handle(&mut self, _: ResumeWrites, _: &mut Context<Self>) {
-        self.with_driver(|driver| driver.resume_writes());
     }
 }
 

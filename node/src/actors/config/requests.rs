@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use almandine_cluster::machine::{Event, Order};
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::Applied;
-use almandine_engine::orders::{ClusterChange, ClusterRequest, Force};
+use almandine_engine::cluster::change::{ClusterChange, Force};
+use almandine_engine::node::orders::ClusterRequest;
 
 use crate::actors::shard::messages::Decided;
 

@@ -1,16 +1,15 @@
 //! A client that turns out to be a replica: its connection moves to the thread of the links.
 
-use std::io;
-use std::mem;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
+use std::{io, mem};
 
 use almandine_engine::clients::Identity;
 use tracing::warn;
 
+use super::messages::Attach;
 use super::socket::DetachedSocket;
 use super::{ConnectionActor, State};
-use crate::actors::replication::messages::Attach;
 
 impl ConnectionActor {
     /// Hands the socket over with whatever has not been sent or looked at.
@@ -18,7 +17,7 @@ impl ConnectionActor {
         let (Some(attachment), Some(permit)) = (self.leaves_with.take(), self.permit.take()) else {
             return;
         };
-        let Some(links) = self.tree.replication.get() else {
+        let Some(links) = self.shared.replication.get() else {
             return;
         };
         let DetachedSocket {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::task::{Context as Task, Poll, ready};
 
 use actix::Context;
-use almandine_engine::session::Whole;
+use almandine_engine::clients::session::Whole;
 use almandine_protocol::HalfRead;
 
 use super::scratch::Scratch;

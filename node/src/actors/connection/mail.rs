@@ -4,14 +4,15 @@ use std::mem;
 use std::sync::atomic::Ordering;
 
 use actix::{ActorContext, AsyncContext, Context, Handler};
-use almandine_engine::moment::now_ms;
-use almandine_engine::shard::{Next, Progress, Requests, Stop};
+use almandine_engine::clients::Next;
+use almandine_engine::process::moment::now_ms;
+use almandine_engine::shard::{Progress, Requests, Stop};
 use almandine_protocol::Batch;
 
-use super::messages::{Answered, Deliver, Kill, Move};
+use super::messages::{Deliver, Kill, Move};
 use super::{ConnectionActor, State, end_of};
 use crate::actors::shard::handle::ShardHandle;
-use crate::actors::shard::messages::{BatchDone, RemoteBatch};
+use crate::actors::shard::messages::{Answered, BatchDone, RemoteBatch};
 
 /// A batch that goes no further.
 struct StoppedBatch {

@@ -2,9 +2,8 @@
 
 use actix::dev::ToEnvelope;
 use actix::{Actor, Addr, Handler, Recipient};
-use almandine_engine::clients::Mailbox;
+use almandine_engine::clients::{Mailbox, Next};
 use almandine_engine::journal::Awaited;
-use almandine_engine::shard::Next;
 
 use super::ConnectionActor;
 use super::messages::{Deliver, Kill, Move};

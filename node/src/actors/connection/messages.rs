@@ -1,10 +1,14 @@
 //! What a `ConnectionActor` is told.
 
-use actix::Message;
-use almandine_engine::journal::Awaited;
-use almandine_engine::shard::Next;
+use std::os::fd::OwnedFd;
 
-use crate::actors::shard::messages::BatchDone;
+use actix::Message;
+use almandine_engine::clients::{Identity, Next, Profile};
+use almandine_engine::journal::Awaited;
+use almandine_engine::replication::Attachment;
+use almandine_tls::Session;
+
+use super::workers::ConnectionPermit;
 
 /// Bytes for the peer: a message of a channel, or the answer to its blocked command. Sent by shards.
 #[derive(Debug, Message)]
@@ -31,7 +35,26 @@ pub struct Move {
     pub worker: usize,
 }
 
-/// A batch that ran on another thread is back. Sent by `ShardActor`.
-#[derive(Debug, Message)]
+/// The connection of a client is that of a replica from now on. Sent to the `ReplicationActor`; the `ConnectionActor` ends.
+#[derive(Message)]
 #[rtype(result = "()")]
-pub struct Answered(pub BatchDone);
+pub struct Attach {
+    /// The connection.
+    pub socket: OwnedFd,
+    /// Of a connection over TLS. It may hold the beginning of `unsent`.
+    pub session: Option<Box<Session>>,
+    /// Whether it is a unix socket.
+    pub is_unix: bool,
+    /// Replies that have not left yet.
+    pub unsent: Vec<u8>,
+    /// What has come after PSYNC.
+    pub unread: Vec<u8>,
+    /// Who it was.
+    pub identity: Identity,
+    /// What others saw of it.
+    pub profile: Profile,
+    /// Its place among the connections.
+    pub permit: ConnectionPermit,
+    /// What it wants.
+    pub attachment: Attachment,
+}

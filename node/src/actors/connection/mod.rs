@@ -31,19 +31,20 @@ mod scratch;
 mod socket;
 mod tls;
 mod uncertain;
+pub mod workers;
 
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context as Task, Poll, Waker, ready};
 
-use actix::{Actor, ActorContext, ActorFuture, AsyncContext, Context};
+use actix::{Actor, ActorContext, ActorFuture, AsyncContext, Context, Recipient};
 use almandine_engine::clients::Client;
-use almandine_engine::moment::now_ms;
+use almandine_engine::clients::session::Session;
 use almandine_engine::node::Node;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::Attachment;
-use almandine_engine::session::Session;
 use almandine_engine::shard::{Progress, Requests, Stop};
 use almandine_engine::stats::bump;
 use almandine_engine::stats::traffic::Cell;
@@ -59,9 +60,9 @@ use self::outbox::Outbox;
 pub use self::ring::{Unfit, probe, start as start_ring, watch as watch_ring};
 use self::scratch::Scratch;
 pub use self::socket::Socket;
-use super::Tree;
+use self::workers::ConnectionPermit;
 use super::exit_guard::ExitGuard;
-use super::listener::ConnectionPermit;
+use super::shard;
 use super::shard::handle::{ShardHandle, Shards};
 use super::shard::messages::RemoteBatch;
 use super::shard::room::Reservation;
@@ -71,10 +72,21 @@ const READS_PER_TURN: usize = 4;
 /// A mailbox that is full drops no message (`do_send` is unbounded); this bounds `send` only.
 const MAILBOX: usize = 1024;
 
+/// What the connections of a node have in common, for any thread. `NodeActor` sets each entry once.
+#[derive(Default)]
+pub struct Shared {
+    /// Of the shards that they reach.
+    pub shards: Arc<shard::Shared>,
+    /// The threads that carry them, by number.
+    pub workers: OnceLock<Vec<workers::Worker>>,
+    /// Who takes over those of replicas.
+    pub replication: OnceLock<Recipient<messages::Attach>>,
+}
+
 /// See the module.
 pub struct ConnectionActor {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    shared: Arc<Shared>,
     shards: Shards,
     /// The shard that has the batch while the state is `InFlight`.
     runs_at: usize,
@@ -138,7 +150,7 @@ impl ConnectionActor {
     /// A connection that begins to read once it is started.
     pub fn new(
         node: Arc<Node>,
-        tree: Arc<Tree>,
+        shared: Arc<Shared>,
         shards: Shards,
         socket: Socket,
         session: Box<Session>,
@@ -148,7 +160,7 @@ impl ConnectionActor {
         ConnectionActor {
             limits: node.params().limits(),
             node,
-            tree,
+            shared,
             shards,
             runs_at: 0,
             client: session.client.clone(),

@@ -15,22 +15,22 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
 use actix::{Actor, AsyncContext, Recipient};
+use almandine_engine::clients::session::Session;
 use almandine_engine::node::Node;
-use almandine_engine::session::Session;
 use tracing::warn;
 
 use super::messages::Move;
 use super::socket::DetachedSocket;
+use super::workers::ConnectionPermit;
 use super::{ConnectionActor, Mail, Socket, State};
-use crate::actors::Tree;
+use crate::actors::connection::Shared;
 use crate::actors::exit_guard::{Child, ChildExited, ExitGuard};
-use crate::actors::listener::ConnectionPermit;
 use crate::actors::shard::handle::Shards;
 
 /// What goes.
 struct MovedState {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    shared: Arc<Shared>,
     connection: DetachedSocket,
     session: Box<Session>,
     parent: Recipient<ChildExited>,
@@ -62,7 +62,7 @@ impl ConnectionActor {
         let Some(Move { worker }) = self.moves_to.take() else {
             return;
         };
-        let workers = self.tree.workers.get();
+        let workers = self.shared.workers.get();
         let Some(worker) = workers.and_then(|workers| workers.get(worker).cloned()) else {
             return;
         };
@@ -79,7 +79,7 @@ impl ConnectionActor {
         };
         let moved = MovedState {
             node: self.node.clone(),
-            tree: self.tree.clone(),
+            shared: self.shared.clone(),
             connection,
             session,
             parent: self.exit_guard.parent().clone(),
@@ -100,7 +100,7 @@ impl MovedState {
     fn arrive(self, shards: Shards, permit: ConnectionPermit) {
         let MovedState {
             node,
-            tree,
+            shared,
             connection,
             session,
             parent,
@@ -127,7 +127,7 @@ impl MovedState {
         ConnectionActor::create(|ctx| {
             client.settle(worker, fd, Some(Mail::of_client(&ctx.address())));
             let mut actor =
-                ConnectionActor::new(node, tree, shards, socket, session, permit, exit_guard);
+                ConnectionActor::new(node, shared, shards, socket, session, permit, exit_guard);
             actor.tail_is_fresh = !unread.is_empty();
             actor.tail = unread;
             actor

@@ -6,9 +6,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
-use almandine_engine::moment::now_ms;
+use almandine_engine::clients::pause::Paused;
 use almandine_engine::node::Node;
-use almandine_engine::pause::Paused;
+use almandine_engine::process::moment::now_ms;
 
 use super::{ConnectionActor, State};
 
@@ -31,7 +31,7 @@ impl ConnectionActor {
 /// Returns when one of the pauses runs out or is ended.
 async fn end_of_pause(node: Arc<Node>, client: u64) {
     let waker = poll_fn(|task| Poll::Ready(task.waker().clone())).await;
-    let paused = Paused::new(node, client, waker, now_ms());
+    let paused = Paused::new(node.pause.clone(), client, waker, now_ms());
     let ended = poll_fn(|_| match paused.was_ended() {
         true => Poll::Ready(()),
         false => Poll::Pending,

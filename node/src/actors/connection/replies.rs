@@ -6,7 +6,7 @@ use std::task::Context as Task;
 
 use almandine_catalog::params::{Demand, OutputLimit};
 use almandine_engine::journal::{Awaited, Verdict};
-use almandine_engine::moment::now_ms;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::stats::bump;
 use almandine_protocol::Limits;
 use almandine_storage::Shared;

@@ -17,10 +17,10 @@ impl ConnectionActor {
             let params = self.node.params();
             let is_limited =
                 !(params.replica_ignore_maxmemory && self.node.replication.is_replica());
-            if !is_limited || !self.tree.room.lacks(bytes, &params) {
+            if !is_limited || !self.shared.shards.room.lacks(bytes, &params) {
                 return Poll::Ready(None);
             }
-            self.asked_for_room = Some(self.tree.room.request(bytes));
+            self.asked_for_room = Some(self.shared.shards.room.request(bytes));
         }
         let Some(asked) = &mut self.asked_for_room else {
             return Poll::Ready(None);

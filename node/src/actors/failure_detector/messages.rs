@@ -1,10 +1,12 @@
 //! What the `FailureDetectorActor` is told.
 
 use actix::{Message, Recipient};
-use almandine_cluster::failover::{self, Beat, LogView, Position};
+use almandine_cluster::failover::{self, Departed, LogView, Position};
 use almandine_cluster::id::NodeId;
+use almandine_cluster::refusal::Refusal;
+use almandine_cluster::topology::Change;
 
-use crate::actors::node::messages::HasDeparted;
+use crate::actors::shard::messages::PauseWrites;
 
 /// The topology, the voters, the leader or this node's name is another one. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Message)]
@@ -53,13 +55,13 @@ pub struct ProcessEnded {
 pub struct DataChanged;
 
 /// A client wants this replica to take over from its primary, without loss. Sent by `ConfigActor`; answered by
-/// [`HandedOver`](crate::actors::config::messages::HandedOver).
+/// [`DetectorReport::HandedOver`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct HandOver {
     /// Comes back with the answer.
     pub client: u64,
-    /// [`ForceFailover`](crate::actors::config::messages::ForceFailover) follows if the primary is down.
+    /// [`DetectorReport::ForceFailover`] follows if the primary is down.
     pub is_forced_if_down: bool,
 }
 
@@ -73,7 +75,7 @@ pub struct Forced {
 }
 
 /// A client wants the hand-over given up that is under way. Sent by `ConfigActor`; answered by
-/// [`HandedOver`](crate::actors::config::messages::HandedOver).
+/// [`DetectorReport::HandedOver`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Abort {
@@ -98,16 +100,6 @@ pub enum Depart {
     GiveUp,
 }
 
-/// No write is under way any more: the stream ends here for now. Sent by `ShardActor`, which was told to pause.
-#[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "()")]
-pub struct WritesPaused {
-    /// As in [`PauseWrites`](crate::actors::shard::messages::PauseWrites).
-    pub round: Beat,
-    /// See above.
-    pub offset: u64,
-}
-
 /// The parameters are others. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
@@ -116,4 +108,48 @@ pub struct Configure;
 /// Where the stream of a node ends.
 pub(super) fn position(term: u64, offset: u64) -> Position {
     Position { term, offset }
+}
+
+/// Whether somebody else leads the shard now. The answer to [`Depart`].
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub struct HasDeparted {
+    /// As it was asked.
+    pub number: u64,
+    /// What came of it.
+    pub departed: Departed,
+}
+
+/// What the failure detector has found, or wants done. Sent to the `ConfigActor`.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub enum DetectorReport {
+    /// A message for another node.
+    SendToPeer {
+        /// To whom.
+        to: NodeId,
+        /// What.
+        message: failover::Message,
+    },
+    /// This is to be decided.
+    Propose(Change),
+    /// What is thought of other nodes, or whether this one may act as a primary, has changed; it stands in
+    /// [`Cluster`](almandine_engine::cluster::Cluster).
+    VerdictsChanged,
+    /// A [`HandOver`] is done, or not.
+    HandedOver {
+        /// Whose.
+        client: u64,
+        /// What came of it.
+        outcome: Result<(), Refusal>,
+    },
+    /// The primary is down that a [`HandOver`] needs, and the client wants this node to lead all the same.
+    ForceFailover {
+        /// Whose.
+        client: u64,
+    },
+    /// For the shard.
+    PauseWrites(PauseWrites),
+    /// For the shard.
+    ResumeWrites,
 }

@@ -3,7 +3,7 @@
 //! [`Failover`], which decides; what it decides `ConfigActor` carries out.
 //!
 //! ```text
-//!   ConfigActor ── Reconfigured, Heard, Linked, HandOver ──▶ Failover ── Say, Propose, Judged, HandedOver ──▶ ConfigActor
+//!   ConfigActor ── Reconfigured, Heard, Linked, HandOver ──▶ Failover ── DetectorReport ──▶ ConfigActor
 //!   the node's replication ── how its data stands ──▶            └── PauseWrites, ResumeWrites ──▶ ShardActor
 //!                                                                └── authority ──▶ Cluster, which shards look at
 //!   NodeActor ── Depart ──▶ ConfigActor ── Depart ──▶ Failover ── HasDeparted ──▶ NodeActor
@@ -13,7 +13,7 @@ pub mod messages;
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -24,32 +24,33 @@ use almandine_cluster::failover::{
 };
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{AckMode, Shard, Topology};
-use almandine_engine::moment::now_ms;
 use almandine_engine::node::Node;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::{LinkState, Upstream};
 use tracing::info;
 
 use self::messages::{
-    Abort, Configure, DataChanged, Depart, Forced, HandOver, Heard, Linked, ProcessEnded,
-    Reconfigured, WritesPaused, position,
+    Abort, Configure, DataChanged, Depart, DetectorReport, Forced, HandOver, HasDeparted, Heard,
+    Linked, ProcessEnded, Reconfigured, position,
 };
-use super::Tree;
-use super::config::ConfigActor;
-use super::config::messages::{ForceFailover, HandedOver, Propose, SendToPeer, VerdictsChanged};
 use super::exit_guard::ExitGuard;
-use super::node::messages::HasDeparted;
-use super::shard::messages::{PauseWrites, ResumeWrites};
+use super::shard::messages::PauseWrites;
+use crate::actors::gate::Gates;
+use crate::actors::shard::messages::WritesPaused;
 
 /// Mailbox; bounds `send` only.
 const MAILBOX: usize = 4096;
 /// How often the clock is looked at.
 const TICK: Duration = Duration::from_millis(25);
 
+/// Where the detector is reached once it runs: in a cluster, or a replication group.
+pub type DetectorAddress = Arc<OnceLock<Addr<FailureDetectorActor>>>;
+
 /// See the module.
 pub struct FailureDetectorActor {
     node: Arc<Node>,
-    tree: Arc<Tree>,
-    config: Addr<ConfigActor>,
+    gates: Arc<Gates>,
+    config: Recipient<DetectorReport>,
     /// Once it is started.
     me: Option<Addr<Self>>,
     failover: Option<Failover>,
@@ -68,13 +69,13 @@ impl FailureDetectorActor {
     /// Tells `config` what it finds.
     pub fn new(
         node: Arc<Node>,
-        tree: Arc<Tree>,
-        config: Addr<ConfigActor>,
+        gates: Arc<Gates>,
+        config: Recipient<DetectorReport>,
         exit_guard: ExitGuard,
     ) -> Self {
         FailureDetectorActor {
             node,
-            tree,
+            gates,
             config,
             me: None,
             failover: None,
@@ -133,21 +134,23 @@ impl FailureDetectorActor {
 
     fn carry_out(&mut self, effect: Effect, now: Now) {
         match effect {
-            Effect::Send { to, message } => self.config.do_send(SendToPeer { to, message }),
+            Effect::Send { to, message } => self
+                .config
+                .do_send(DetectorReport::SendToPeer { to, message }),
             Effect::Verdicts(verdicts) => {
                 for (node, verdict) in &verdicts {
                     info!(%node, ?verdict, "The failure detector has another verdict about a node");
                 }
                 self.tell_peers();
-                self.config.do_send(VerdictsChanged);
+                self.config.do_send(DetectorReport::VerdictsChanged);
             }
             Effect::Authority(authority) => self.tell_authority(authority),
             Effect::GiveUp => {
                 self.node.journal.end_ack_epoch();
-                self.tree.gates.tell();
+                self.gates.tell();
             }
             Effect::Await(replicas) => self.await_replicas(replicas),
-            Effect::Propose(change) => self.config.do_send(Propose(change)),
+            Effect::Propose(change) => self.config.do_send(DetectorReport::Propose(change)),
             Effect::Step(step) => {
                 let Step {
                     stage,
@@ -170,19 +173,23 @@ impl FailureDetectorActor {
                 let until_ms = now_ms().saturating_add(left);
                 if let Some(me) = &self.me {
                     let tell = me.clone().recipient();
-                    self.config.do_send(PauseWrites {
-                        round,
-                        until_ms,
-                        tell,
-                    });
+                    self.config
+                        .do_send(DetectorReport::PauseWrites(PauseWrites {
+                            round,
+                            until_ms,
+                            tell,
+                        }));
                 }
             }
-            Effect::ResumeWrites => self.config.do_send(ResumeWrites),
+            Effect::ResumeWrites => self.config.do_send(DetectorReport::ResumeWrites),
             Effect::Departed(departed) => self.tell_departed(departed),
             Effect::Answer { client, outcome } => {
-                self.config.do_send(HandedOver { client, outcome });
+                self.config
+                    .do_send(DetectorReport::HandedOver { client, outcome });
             }
-            Effect::Force { client } => self.config.do_send(ForceFailover { client }),
+            Effect::Force { client } => self
+                .config
+                .do_send(DetectorReport::ForceFailover { client }),
         }
     }
 
@@ -205,7 +212,7 @@ impl FailureDetectorActor {
                 None => info!("This node may act as a primary"),
                 Some(reason) => info!(?reason, "This node may not act as a primary"),
             }
-            self.config.do_send(VerdictsChanged);
+            self.config.do_send(DetectorReport::VerdictsChanged);
         }
     }
 
@@ -218,7 +225,7 @@ impl FailureDetectorActor {
         );
         let node = &self.node;
         node.replication.await_replicas(replicas, &node.journal);
-        self.tree.gates.tell();
+        self.gates.tell();
     }
 
     /// How far the replicas of this primary are.
@@ -249,7 +256,7 @@ impl FailureDetectorActor {
         }
         heard.hand_over_state = failover.hand_over_state();
         if std::mem::replace(&mut heard.hears_majority, hears_majority) != hears_majority {
-            self.config.do_send(VerdictsChanged);
+            self.config.do_send(DetectorReport::VerdictsChanged);
         }
     }
 
@@ -352,7 +359,6 @@ impl Actor for FailureDetectorActor {
         ctx.set_mailbox_capacity(MAILBOX);
         self.me = Some(ctx.address());
         // There is one in a tree.
-        let _ = self.tree.detector.set(ctx.address());
         ctx.run_interval(TICK, |me, ctx| {
             me.tick();
             me.tick_between(ctx);

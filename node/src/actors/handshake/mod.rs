@@ -7,10 +7,12 @@ pub mod messages;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, ResponseFuture, SpawnHandle};
+use actix::{
+    Actor, Addr, Arbiter, AsyncContext, Context, Handler, Recipient, ResponseFuture, SpawnHandle,
+};
 use almandine_engine::node::Node;
 use almandine_engine::stats::process;
 use almandine_tls::{Credentials, Session};
@@ -20,7 +22,6 @@ use tokio::time::timeout;
 use tracing::{error, info, warn};
 
 use self::messages::{Established, Handshake, Reload, Turn};
-use super::Tree;
 use super::exit_guard::{Child, ChildExited, ExitGuard};
 use super::stream::Stream;
 
@@ -36,14 +37,15 @@ pub struct HandshakeActor {
     node: Arc<Node>,
     /// The next look at the files.
     look: Option<SpawnHandle>,
-    _exit_guard: Option<ExitGuard>,
+    _exit_guard: ExitGuard,
 }
 
 /// How connections of this node become ones over TLS. From any thread.
 #[derive(Clone)]
 pub struct Handshakes {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    actor: Arc<OnceLock<Addr<HandshakeActor>>>,
+    parent: Recipient<ChildExited>,
 }
 
 impl fmt::Debug for Handshakes {
@@ -53,23 +55,29 @@ impl fmt::Debug for Handshakes {
 }
 
 impl Handshakes {
-    /// Those of `node`, whose actors stand in `tree`.
-    pub fn new(node: Arc<Node>, tree: Arc<Tree>) -> Self {
-        Handshakes { node, tree }
+    /// Those of `node`, one for a process; `parent` hears if the actor dies.
+    pub fn new(node: Arc<Node>, parent: Recipient<ChildExited>) -> Self {
+        Handshakes {
+            node,
+            actor: Arc::default(),
+            parent,
+        }
+    }
+
+    /// Has certificates and keys loaded anew; false = the actor was not started yet.
+    pub fn reload(&self) -> bool {
+        self.actor.get().map(|to| to.do_send(Reload)).is_some()
     }
 
     /// The actor, which is started if it is not there.
     pub fn actor(&self) -> &Addr<HandshakeActor> {
-        self.tree.handshakes.get_or_init(|| {
+        self.actor.get_or_init(|| {
             let node = self.node.clone();
-            let parent = self.tree.root.get().cloned();
+            let parent = self.parent.clone();
             HandshakeActor::start_in_arbiter(&Arbiter::new().handle(), move |_| HandshakeActor {
                 node,
                 look: None,
-                _exit_guard: parent.map(|parent| {
-                    let parent = parent.recipient::<ChildExited>();
-                    ExitGuard::new(Child::Handshakes, parent)
-                }),
+                _exit_guard: ExitGuard::new(Child::Handshakes, parent),
             })
         })
     }

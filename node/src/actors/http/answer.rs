@@ -160,7 +160,7 @@ impl HttpContext {
     }
 
     fn phase(&self) -> Phase {
-        match self.tree.is_served.get() {
+        match self.shards.is_served.get() {
             None => Phase::Loading,
             Some(()) if self.node.is_ending() => Phase::Ending,
             Some(()) => Phase::Serving,

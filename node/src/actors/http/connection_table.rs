@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use almandine_engine::monitoring::CONNECTIONS_MAX;
+use almandine_engine::process::open_files::HTTP_CONNECTIONS_MAX;
 use tokio::task::AbortHandle;
 
 /// See the module.
@@ -37,7 +37,7 @@ impl ConnectionTable {
         visit: impl FnOnce(ConnectionSlot) -> F,
     ) {
         let mut register = self.0.borrow_mut();
-        if register.waiting.len() + register.served >= CONNECTIONS_MAX {
+        if register.waiting.len() + register.served >= HTTP_CONNECTIONS_MAX {
             // All are being answered: there is a time limit for that.
             let Some((_, task)) = register.waiting.pop_first() else {
                 return;

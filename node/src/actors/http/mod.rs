@@ -23,9 +23,9 @@ use std::time::{Duration, Instant};
 
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context, WrapFuture};
 use almandine_catalog::params::Params;
-use almandine_engine::memory;
 use almandine_engine::monitoring::history::History;
 use almandine_engine::node::Node;
+use almandine_engine::process::memory;
 use almandine_engine::stats::process;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
@@ -33,10 +33,10 @@ use tracing::{info, warn};
 use self::answer::Rendered;
 use self::connection_table::ConnectionTable;
 use self::reports::Reports;
-use super::Tree;
 use super::exit_guard::ExitGuard;
 use super::listener::bind_all;
 use super::shard::ShardActor;
+use crate::actors::shard;
 
 /// Pause after an accept that failed (out of descriptors): accepting at once would spin.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
@@ -55,7 +55,7 @@ pub struct HttpActor {
 /// What all connections share.
 struct HttpContext {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    shards: Arc<shard::Shared>,
     reports: Reports,
     rendered: RefCell<Option<Rendered>>,
     history: RefCell<History>,
@@ -98,7 +98,7 @@ impl HttpActor {
     /// Answers on `sockets` once it is started.
     pub fn new(
         node: Arc<Node>,
-        tree: Arc<Tree>,
+        shards: Arc<shard::Shared>,
         shard: Addr<ShardActor>,
         sockets: Sockets,
         exit_guard: ExitGuard,
@@ -107,7 +107,7 @@ impl HttpActor {
             sockets,
             context: Rc::new(HttpContext {
                 node,
-                tree,
+                shards,
                 reports: Reports::new(shard),
                 rendered: RefCell::default(),
                 history: RefCell::default(),

@@ -10,12 +10,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use almandine_engine::clients::Client;
-use almandine_engine::moment::now_ms;
 use almandine_engine::node::Node;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::stats::process;
 use tracing::debug;
 
-use super::workers::Worker;
+use crate::actors::connection::workers::Worker;
 
 /// How often the threads are looked at.
 pub(super) const INTERVAL: Duration = Duration::from_millis(100);

@@ -4,7 +4,6 @@
 mod balance;
 mod patience;
 mod tls;
-mod workers;
 
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -16,10 +15,10 @@ use std::time::Duration;
 use actix::{Actor, ActorContext, AsyncContext, Context, Recipient, WrapFuture};
 use almandine_catalog::params::Params;
 use almandine_engine::acl::Login;
+use almandine_engine::clients::session::Session;
 use almandine_engine::clients::{Client, Identity};
-use almandine_engine::moment::now_ms;
 use almandine_engine::node::Node;
-use almandine_engine::session::Session;
+use almandine_engine::process::moment::now_ms;
 use almandine_storage::disk::spare::{self, is_out_of_files};
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket as RawSocket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -27,8 +26,8 @@ use tracing::{info, warn};
 
 use self::balance::Balance;
 pub(super) use self::patience::close_overdue;
-pub use self::workers::{ConnectionPermit, Worker, set_shards};
-use super::Tree;
+use super::connection;
+use super::connection::workers::{ConnectionPermit, Worker};
 use super::connection::{ConnectionActor, Mail, Socket};
 use super::exit_guard::{Child, ChildExited, ExitGuard};
 use super::handshake::Handshakes;
@@ -51,7 +50,8 @@ pub struct Sockets {
 /// See the module.
 pub struct ListenerActor {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    connections: Arc<connection::Shared>,
+    handshakes: Handshakes,
     sockets: Option<Sockets>,
     workers: Vec<Worker>,
     parent: Recipient<ChildExited>,
@@ -123,7 +123,8 @@ impl ListenerActor {
     /// Accepts on `sockets` once it is started.
     pub fn new(
         node: Arc<Node>,
-        tree: Arc<Tree>,
+        connections: Arc<connection::Shared>,
+        handshakes: Handshakes,
         sockets: Sockets,
         workers: Vec<Worker>,
         parent: Recipient<ChildExited>,
@@ -131,7 +132,8 @@ impl ListenerActor {
         let _exit_guard = ExitGuard::new(Child::Listener, parent.clone());
         ListenerActor {
             node,
-            tree,
+            connections,
+            handshakes,
             sockets: Some(sockets),
             workers,
             parent,
@@ -142,7 +144,7 @@ impl ListenerActor {
     fn acceptor(&self, name: String) -> Acceptor {
         Acceptor {
             node: self.node.clone(),
-            tree: self.tree.clone(),
+            connections: self.connections.clone(),
             workers: self.workers.clone(),
             name,
             parent: self.parent.clone(),
@@ -158,7 +160,7 @@ impl ListenerActor {
         for socket in sockets.tls {
             let acceptor = self.acceptor(socket.local_addr()?.to_string());
             let listener = TcpListener::from_std(socket)?;
-            let handshakes = Handshakes::new(self.node.clone(), self.tree.clone());
+            let handshakes = self.handshakes.clone();
             ctx.spawn(
                 async move { acceptor.accept_tls(listener, handshakes).await }.into_actor(self),
             );
@@ -193,7 +195,7 @@ impl Actor for ListenerActor {
 /// One listening socket.
 struct Acceptor {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    connections: Arc<connection::Shared>,
     workers: Vec<Worker>,
     /// Its own address.
     name: String,
@@ -308,7 +310,7 @@ impl Acceptor {
                 worker: worker.number(),
             },
             node: self.node.clone(),
-            tree: self.tree.clone(),
+            connections: self.connections.clone(),
             parent: self.parent.clone(),
             permit: worker.permit(),
         })
@@ -318,7 +320,7 @@ impl Acceptor {
 /// A place on a worker for a connection that was accepted.
 struct WorkerSlot {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    connections: Arc<connection::Shared>,
     identity: Identity,
     parent: Recipient<ChildExited>,
     permit: ConnectionPermit,
@@ -333,7 +335,7 @@ impl WorkerSlot {
     ) {
         let WorkerSlot {
             node,
-            tree,
+            connections,
             identity,
             parent,
             permit,
@@ -349,7 +351,15 @@ impl WorkerSlot {
                     let mut session = Box::new(Session::new(client, Login::new(&node.accounts)));
                     // It is as good as the password of the user that it names.
                     session.log_in_by_certificate(&node.accounts);
-                    ConnectionActor::new(node, tree, shards, socket, session, permit, exit_guard)
+                    ConnectionActor::new(
+                        node,
+                        connections,
+                        shards,
+                        socket,
+                        session,
+                        permit,
+                        exit_guard,
+                    )
                 });
             }
             Err(error) => warn!(%error, "a connection could not be moved to its thread"),

@@ -2,6 +2,7 @@
 
 mod ending;
 pub mod messages;
+mod orders;
 mod scavenge;
 mod stages;
 pub mod transport;
@@ -11,26 +12,27 @@ use std::time::Instant;
 
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, SpawnHandle, System};
 use actix_rt::ArbiterHandle;
+use almandine_engine::clients::pause::{PauseScope, Purpose};
 use almandine_engine::journal::History;
-use almandine_engine::moment::now_ms;
 use almandine_engine::node::Node;
-use almandine_engine::orders::Ending;
-use almandine_engine::pause::{PauseScope, Purpose};
+use almandine_engine::node::orders::Ending;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::shard::loading;
 use almandine_storage::aof::Term;
 use tracing::{error, info, warn};
 
-use self::messages::Recovered;
+use self::orders::Addresses;
 use self::transport::Transport;
-use super::Tree;
 use super::config::ConfigActor;
 use super::config::membership::Membership;
 use super::config::messages::ShardRecovered;
+use super::connection::{self, workers};
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};
-use super::gate::{Gate, GateActor, Shown};
+use super::failure_detector::DetectorAddress;
+use super::gate::{Gate, GateActor, Gates, Shown};
 use super::handshake::Handshakes;
 use super::http::{self, HttpActor};
-use super::listener::{ListenerActor, Sockets, Worker};
+use super::listener::{ListenerActor, Sockets};
 use super::persistence::PersistenceActor;
 use super::pubsub::PubSubActor;
 use super::replication::ReplicationActor;
@@ -38,6 +40,8 @@ use super::sentinel::SentinelActor;
 use super::shard::ShardActor;
 use super::shard::handle::Shards;
 use super::shard::messages::{Load, Serve};
+use crate::actors::connection::workers::Worker;
+use crate::actors::shard::messages::Recovered;
 
 /// How long requests wait at most for the first role of a node, which takes a few writes to the vault.
 const STARTUP_MS: i64 = 5000;
@@ -45,7 +49,11 @@ const STARTUP_MS: i64 = 5000;
 /// See the module.
 pub struct NodeActor {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    addresses: Arc<Addresses>,
+    connections: Arc<connection::Shared>,
+    /// Set once the workers run.
+    all_gates: Arc<Gates>,
+    detector: DetectorAddress,
     sockets: Option<Sockets>,
     http: http::Sockets,
     http_thread: Option<ArbiterHandle>,
@@ -79,15 +87,20 @@ impl NodeActor {
     /// anything else happens. `seed` decides all random choices.
     pub fn new(
         node: Arc<Node>,
-        tree: Arc<Tree>,
         (sockets, http): (Sockets, http::Sockets),
         membership: Option<Membership>,
         transport: Transport,
     ) -> Self {
+        let addresses = Arc::new(Addresses::default());
+        let to = addresses.clone();
+        node.orders.install(move |order| to.carry_out(order));
         NodeActor {
             seed: node.seed,
             node,
-            tree,
+            addresses,
+            connections: Arc::default(),
+            all_gates: Arc::default(),
+            detector: DetectorAddress::default(),
             sockets: Some(sockets),
             http,
             http_thread: None,
@@ -110,15 +123,21 @@ impl NodeActor {
         }
     }
 
+    fn handshakes(&self, me: &Addr<Self>) -> Handshakes {
+        let new = || Handshakes::new(self.node.clone(), me.clone().recipient());
+        self.addresses.handshakes.get_or_init(new).clone()
+    }
+
     fn start_config(&mut self, me: &Addr<Self>) {
-        let (node, tree) = (self.node.clone(), self.tree.clone());
+        let (node, gates) = (self.node.clone(), self.all_gates.clone());
+        let (handshakes, detector) = (self.handshakes(me), self.detector.clone());
         let membership = self.membership.take();
         let parent = me.clone().recipient();
         let arbiter = Arbiter::new();
         let actor = ConfigActor::start_in_arbiter(&arbiter.handle(), move |_| {
-            ConfigActor::new(node, tree, membership, parent)
+            ConfigActor::new(node, gates, handshakes, detector, membership, parent)
         });
-        place(&self.tree.config, &actor);
+        place(&self.addresses.config, &actor);
         self.config = Some(actor);
         self.arbiters.push(arbiter);
     }
@@ -135,12 +154,12 @@ impl NodeActor {
         };
         for arbiter in arbiters {
             let shards = shards.clone();
-            arbiter.spawn_fn(move || super::listener::set_shards(Shards::from_here(shards)));
+            arbiter.spawn_fn(move || workers::set_shards(Shards::from_here(shards)));
             self.add_worker(arbiter, me);
         }
-        self.tree.gates.set(std::mem::take(&mut self.gates));
+        self.all_gates.set(std::mem::take(&mut self.gates));
         // There is one set of workers in a tree.
-        let _ = self.tree.workers.set(self.workers.clone());
+        let _ = self.connections.workers.set(self.workers.clone());
         shards[0].do_send(Load);
         self.shards = shards;
     }
@@ -152,7 +171,7 @@ impl NodeActor {
         me: &Addr<Self>,
     ) -> Option<Vec<Addr<ShardActor>>> {
         let (report, hears) = std::sync::mpsc::channel();
-        let (node, links) = (self.node.clone(), self.tree.clone());
+        let (node, shared) = (self.node.clone(), self.connections.shards.clone());
         let (seed, parent) = (self.seed, me.clone());
         arbiters.first()?.spawn_fn(move || {
             let pubsub =
@@ -161,7 +180,7 @@ impl NodeActor {
             let pubsub = pubsub.start();
             let exit_guard = ExitGuard::new(Child::Shard, parent.clone().recipient());
             let root = parent.recipient();
-            let actor = ShardActor::new(node, links, subscriptions, seed, root, exit_guard);
+            let actor = ShardActor::new(node, shared, subscriptions, seed, root, exit_guard);
             actor.local().settle(0);
             // The receiver waits below; if it is gone, so is the node.
             let _ = report.send((pubsub, actor.start()));
@@ -176,13 +195,14 @@ impl NodeActor {
             .skip(1)
         {
             let (report, hears) = std::sync::mpsc::channel();
-            let (node, links, parent) = (self.node.clone(), self.tree.clone(), me.clone());
+            let (node, shared) = (self.node.clone(), self.connections.shards.clone());
+            let parent = me.clone();
             // A seed of its own.
             let seed = seed.wrapping_add(number as u64);
             arbiter.spawn_fn(move || {
                 let exit_guard = ExitGuard::new(Child::Shard, parent.clone().recipient());
                 let root = parent.recipient();
-                let actor = ShardActor::beside_the_first(node, links, seed, root, exit_guard);
+                let actor = ShardActor::beside_the_first(node, shared, seed, root, exit_guard);
                 actor.local().settle(number);
                 // As above.
                 let _ = report.send(actor.start());
@@ -241,8 +261,8 @@ impl NodeActor {
         self.node.saving.lock().loaded = found.keys;
         let exit_guard = ExitGuard::new(Child::Persistence, me.clone().recipient());
         let loading::Recovered { manifest, db, .. } = found;
-        let (node, tree) = (self.node.clone(), self.tree.clone());
-        let actor = PersistenceActor::new(node, tree, manifest, db, shard.clone(), exit_guard);
+        let (node, gates) = (self.node.clone(), self.all_gates.clone());
+        let actor = PersistenceActor::new(node, gates, manifest, db, shard.clone(), exit_guard);
         let actor = match actor {
             Ok(actor) => actor,
             Err(error) => {
@@ -252,12 +272,15 @@ impl NodeActor {
                 return;
             }
         };
-        place(&self.tree.direct_writer, &actor.direct_writer());
+        let (shared, writer) = (&self.connections.shards, actor.direct_writer());
+        shared
+            .write_directly
+            .get_or_init(|| Box::new(move || writer.try_write()));
         let arbiter = Arbiter::new();
         let actor = PersistenceActor::start_in_arbiter(&arbiter.handle(), move |_| actor);
-        place(&self.tree.persistence, &actor);
-        place(&self.tree.shard, shard);
-        place(&self.tree.room.evictor, &shard.clone().recipient());
+        place(&self.addresses.persistence, &actor);
+        place(&self.addresses.shard, shard);
+        place(&shared.room.evictor, &shard.clone().recipient());
         self.persistence = Some(actor);
         self.arbiters.push(arbiter);
     }
@@ -266,14 +289,24 @@ impl NodeActor {
         let (Some(shard), Some(persistence)) = (self.shards.first(), &self.persistence) else {
             return;
         };
-        let (node, tree) = (self.node.clone(), self.tree.clone());
+        let (node, gates) = (self.node.clone(), self.all_gates.clone());
+        let (handshakes, detector) = (self.handshakes(me), self.detector.clone());
         let (shard, persistence) = (shard.clone(), persistence.clone());
         let exit_guard = ExitGuard::new(Child::Replication, me.clone().recipient());
         let arbiter = Arbiter::new();
         let actor = ReplicationActor::start_in_arbiter(&arbiter.handle(), move |_| {
-            ReplicationActor::new(node, tree, shard, persistence, exit_guard)
+            ReplicationActor::new(
+                node,
+                gates,
+                handshakes,
+                detector,
+                shard,
+                persistence,
+                exit_guard,
+            )
         });
-        place(&self.tree.replication, &actor);
+        place(&self.addresses.replication, &actor);
+        place(&self.connections.replication, &actor.clone().recipient());
         self.replication = Some(actor);
         self.arbiters.push(arbiter);
     }
@@ -297,10 +330,11 @@ impl NodeActor {
             self.arbiters.push(arbiter);
             thread
         });
-        let (node, tree, shard) = (self.node.clone(), self.tree.clone(), shard.clone());
+        let (node, shard) = (self.node.clone(), shard.clone());
+        let shared = self.connections.shards.clone();
         let exit_guard = ExitGuard::new(Child::Http, me.clone().recipient());
         HttpActor::start_in_arbiter(thread, move |_| {
-            HttpActor::new(node, tree, shard, sockets, exit_guard)
+            HttpActor::new(node, shared, shard, sockets, exit_guard)
         });
     }
 
@@ -315,7 +349,7 @@ impl NodeActor {
         let actor = SentinelActor::start_in_arbiter(&arbiter.handle(), move |_| {
             SentinelActor::new(node, exit_guard)
         });
-        place(&self.tree.sentinel, &actor);
+        place(&self.addresses.sentinel, &actor);
         self.arbiters.push(arbiter);
     }
 
@@ -331,7 +365,8 @@ impl NodeActor {
         };
         let listener = ListenerActor::new(
             self.node.clone(),
-            self.tree.clone(),
+            self.connections.clone(),
+            self.handshakes(me),
             sockets,
             self.workers.clone(),
             me.clone().recipient(),
@@ -361,7 +396,7 @@ impl Actor for NodeActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         let me = ctx.address();
-        place(&self.tree.root, &me);
+        place(&self.addresses.root, &me);
         self.start_config(&me);
         if let Some((host, port)) = &self.node.params().replicaof {
             self.node.replication.follow(host, *port, now_ms());
@@ -369,7 +404,7 @@ impl Actor for NodeActor {
         self.start_workers(&me);
         self.start_http(&me);
         if self.node.tls.current().is_some() {
-            Handshakes::new(self.node.clone(), self.tree.clone()).actor();
+            self.handshakes(&me).actor();
         }
         self.start_listener(&me);
         self.start_sentinel(&me);

@@ -9,8 +9,8 @@ use std::thread;
 use std::time::Duration;
 
 use actix::{AsyncContext, Context};
-use almandine_engine::memory;
 use almandine_engine::node::Node;
+use almandine_engine::process::memory;
 use almandine_engine::stats::process::resident_memory;
 use tracing::warn;
 

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use almandine_catalog::params::Params;
-use almandine_engine::moment::now_ms;
-use almandine_engine::saving::{Backup, Stage};
+use almandine_engine::node::saving::{Backup, Stage};
+use almandine_engine::process::moment::now_ms;
 use almandine_storage::aof::{Beginning, LogError, Manifest};
 use almandine_storage::disk::{Disk, DiskDir, DiskFile, RealDisk};
 use tracing::{error, info, warn};

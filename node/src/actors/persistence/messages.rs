@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use actix::{Message, Recipient};
-use almandine_engine::orders::FileOrder;
+use almandine_engine::node::orders::FileOrder;
 use almandine_storage::aof::{Beginning, LogError};
 
 /// The journal holds effects that the append-only file has not taken. Sent by whoever appended the first of them.

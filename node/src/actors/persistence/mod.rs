@@ -33,8 +33,8 @@ use std::time::{Duration, Instant};
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler};
 use almandine_catalog::params::{Demand, Fsync, Params};
 use almandine_engine::journal::Taken;
+use almandine_engine::node::saving::LogState;
 use almandine_engine::node::{Cause, Node};
-use almandine_engine::saving::LogState;
 use almandine_engine::stats::process;
 use almandine_storage::aof::{Beginning, Log, LogError, Manifest, Rewrite};
 use almandine_storage::disk::RealDisk;
@@ -45,9 +45,9 @@ use self::messages::{Finish, Replace, Synced, WritePending};
 use self::saves::Saves;
 use self::snapshot_file::SnapshotFileActor;
 use self::sync::{Sync, SyncActor};
-use super::Tree;
 use super::exit_guard::ExitGuard;
 use super::shard::ShardActor;
+use crate::actors::gate::Gates;
 
 /// Mailbox; bounds `send` only.
 const MAILBOX: usize = 1024;
@@ -68,7 +68,7 @@ pub struct PersistenceActor {
 /// The files, and the work on them that is under way.
 struct Persistence {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    gates: Arc<Gates>,
     log: Option<Log<RealDisk>>,
     syncer: Option<Addr<SyncActor>>,
     /// Taken from the journal and not written yet.
@@ -104,7 +104,7 @@ impl PersistenceActor {
     /// offset after it, where the stream has selected `db`.
     pub fn new(
         node: Arc<Node>,
-        tree: Arc<Tree>,
+        gates: Arc<Gates>,
         found: Option<Manifest>,
         db: usize,
         shard: Addr<ShardActor>,
@@ -133,7 +133,7 @@ impl PersistenceActor {
         });
         let state = Persistence {
             node,
-            tree,
+            gates,
             log,
             syncer: None,
             buffer: Vec::new(),
@@ -213,7 +213,7 @@ impl Persistence {
         self.show_log();
         if since.elapsed() > PATIENCE {
             self.node.journal.set_stuck(true);
-            self.tree.gates.tell();
+            self.gates.tell();
         }
     }
 
@@ -265,7 +265,7 @@ impl Persistence {
 
     fn advance(&self, offset: u64, is_synced: bool) {
         self.node.journal.advance(offset, is_synced);
-        self.tree.gates.tell();
+        self.gates.tell();
     }
 
     fn begin_sync(&mut self) {
@@ -375,7 +375,7 @@ impl Persistence {
         }
         self.look_after_files();
         self.refuse_or_not();
-        self.tree.gates.tell();
+        self.gates.tell();
     }
 }
 

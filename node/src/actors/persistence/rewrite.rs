@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use almandine_engine::node::Cause;
-use almandine_engine::saving::{Job, LogState};
+use almandine_engine::node::saving::{Job, LogState};
 use almandine_engine::shard::snapshot::Purpose;
 use almandine_storage::aof::{BaseForm, Beginning, Log, LogError, Rewrite, temporary_base};
 use almandine_storage::disk::{Disk, RealDisk};
@@ -162,7 +162,7 @@ impl Persistence {
         }
         show_files(&self.node, self.log.as_ref());
         self.without_new_log();
-        self.tree.gates.tell();
+        self.gates.tell();
     }
 
     fn without_new_log(&self) {
@@ -221,7 +221,7 @@ impl Persistence {
         show_files(&self.node, None);
         self.node.saving.lock().log = None;
         self.node.journal.set_written(false);
-        self.tree.gates.tell();
+        self.gates.tell();
     }
 }
 

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use actix::{Context, Handler, Recipient};
-use almandine_engine::moment::now_ms;
 use almandine_engine::node::Cause;
-use almandine_engine::orders::FileOrder;
-use almandine_engine::saving::Stage;
+use almandine_engine::node::orders::FileOrder;
+use almandine_engine::node::saving::Stage;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::shard::snapshot::Purpose;
 use almandine_storage::aof::BaseForm;
 use almandine_storage::disk::{Disk, RealDisk};

@@ -1,7 +1,7 @@
 //! What the `PubSubActor` is told.
 
 use actix::Message;
-use almandine_engine::pubsub::Kind;
+use almandine_catalog::channels::Kind;
 
 /// Hand a message to all listeners of this node; answers how many. Sent by whoever is not on the shard's thread.
 #[derive(Debug, Message)]

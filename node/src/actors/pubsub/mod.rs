@@ -7,8 +7,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use actix::{Actor, Context, Handler};
-use almandine_engine::pubsub::Subscriptions;
-use almandine_engine::shard::Next;
+use almandine_engine::clients::Next;
+use almandine_engine::others::pubsub::Subscriptions;
 
 use self::messages::Publish;
 use super::exit_guard::ExitGuard;

@@ -7,7 +7,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use almandine_engine::orders::Migrate;
+use almandine_engine::node::orders::Migrate;
 use almandine_engine::shard::migrations::Moved;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

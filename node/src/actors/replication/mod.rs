@@ -18,23 +18,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler};
+use almandine_engine::clients::pause::Purpose;
 use almandine_engine::journal::Id;
-use almandine_engine::moment::now_ms;
 use almandine_engine::node::Node;
-use almandine_engine::pause::Purpose;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::{Failover, Upstream};
 use tracing::{error, info};
 
-use self::messages::{AskForAcknowledgements, Attach, FailOver, MoveKeys, RoleChanged, TermBegan};
+use self::messages::{AskForAcknowledgements, FailOver, MoveKeys, RoleChanged, TermBegan};
 use self::migration::Idle;
 use self::primary::{Leave, PrimaryLinkActor};
 use self::replica::{Disconnect, ReplicaLinkActor};
-use super::Tree;
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};
+use super::failure_detector::DetectorAddress;
+use super::gate::Gates;
 use super::handshake::Handshakes;
 use super::persistence::PersistenceActor;
 use super::shard::ShardActor;
 use super::shard::messages::{AdvanceFailover, Migrated};
+use crate::actors::connection::messages::Attach;
 
 /// Mailbox; bounds `send` only.
 const MAILBOX: usize = 1024;
@@ -50,7 +52,9 @@ const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 /// See the module.
 pub struct ReplicationActor {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    gates: Arc<Gates>,
+    handshakes: Handshakes,
+    detector: DetectorAddress,
     shard: Addr<ShardActor>,
     persistence: Addr<PersistenceActor>,
     primary: Option<Addr<PrimaryLinkActor>>,
@@ -69,7 +73,9 @@ impl ReplicationActor {
     /// A node without links.
     pub fn new(
         node: Arc<Node>,
-        tree: Arc<Tree>,
+        gates: Arc<Gates>,
+        handshakes: Handshakes,
+        detector: DetectorAddress,
         shard: Addr<ShardActor>,
         persistence: Addr<PersistenceActor>,
         exit_guard: ExitGuard,
@@ -77,7 +83,9 @@ impl ReplicationActor {
         let now_ms = now_ms();
         ReplicationActor {
             node,
-            tree,
+            gates,
+            handshakes,
+            detector,
             shard,
             persistence,
             primary: None,
@@ -106,18 +114,14 @@ impl ReplicationActor {
         let exit_guard = ExitGuard::new(Child::PrimaryLink, ctx.address().recipient());
         let link = PrimaryLinkActor::new(
             self.node.clone(),
-            self.tree.clone(),
+            self.detector.clone(),
             self.shard.clone(),
             self.persistence.clone(),
             ctx.address(),
-            self.handshakes(),
+            self.handshakes.clone(),
             exit_guard,
         );
         self.primary = Some(link.start());
-    }
-
-    fn handshakes(&self) -> Handshakes {
-        Handshakes::new(self.node.clone(), self.tree.clone())
     }
 
     fn append(&self, request: &[u8]) -> u64 {
@@ -244,7 +248,11 @@ impl Handler<MoveKeys> for ReplicationActor {
     fn handle(&mut self, MoveKeys(order): MoveKeys, _: &mut Context<Self>) {
         let (idle, shard, ticket) = (self.idle.clone(), self.shard.clone(), order.ticket);
         // As in Redis, keys travel as the cluster does.
-        let handshakes = self.node.params().tls_cluster.then(|| self.handshakes());
+        let handshakes = self
+            .node
+            .params()
+            .tls_cluster
+            .then(|| self.handshakes.clone());
         actix_rt::spawn(async move {
             let moved = migration::migrate(idle, order, handshakes).await;
             shard.do_send(Migrated { ticket, moved });
@@ -261,7 +269,7 @@ impl Handler<Attach> for ReplicationActor {
         let link = ReplicaLinkActor::open(
             attach,
             self.node.clone(),
-            self.tree.clone(),
+            self.gates.clone(),
             self.shard.clone(),
             exit_guard,
         );

@@ -2,9 +2,8 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use almandine_engine::clients::Mailbox;
+use almandine_engine::clients::{Mailbox, Next};
 use almandine_engine::journal::Awaited;
-use almandine_engine::shard::Next;
 use tokio::sync::Notify;
 
 /// See the module.

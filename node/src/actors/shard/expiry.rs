@@ -1,6 +1,6 @@
 //! An expiry cycle that a tick has begun goes on between the requests until it is over.
 
-use almandine_engine::moment::Moment;
+use almandine_engine::process::moment::Moment;
 
 use super::handle::LocalShard;
 

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
-use almandine_engine::moment::Moment;
-use almandine_engine::pause::Purpose;
+use almandine_engine::clients::pause::Purpose;
+use almandine_engine::process::moment::Moment;
 use almandine_engine::shard::{Requests, Shard};
 use tracing::info;
 
@@ -13,9 +13,8 @@ use super::ShardActor;
 use super::messages::{
     Acknowledged, Adopt, AdvanceFailover, BecomePrimary, CancelCopy, ContinueStream, EndFailover,
     EndStartup, Follow, FollowDone, FollowError, FollowPrimary, MakeRoom, PauseWrites, Published,
-    ResumeWrites, Room, StandBy,
+    ResumeWrites, Room, StandBy, WritesPaused,
 };
-use crate::actors::failure_detector::messages::WritesPaused;
 
 impl ShardActor {
     fn if_still<T>(

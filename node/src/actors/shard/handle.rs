@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix::Addr;
+use almandine_engine::clients::session::Session;
 use almandine_engine::journal::Awaited;
-use almandine_engine::moment::Moment;
 use almandine_engine::node::Node;
-use almandine_engine::session::Session;
+use almandine_engine::others::Parcel;
+use almandine_engine::process::moment::Moment;
 use almandine_engine::shard::share::{Place, place};
-use almandine_engine::shard::{Journalled, Parcel, Progress, Requests, Shard, Stop};
+use almandine_engine::shard::{Journalled, Progress, Requests, Shard, Stop};
 use almandine_protocol::Batch;
 
 use super::ShardActor;
 use super::messages::{ExecuteBatches, Forget, RemoteBatch};
-use crate::actors::Tree;
-use crate::actors::persistence::DirectWriter;
+use crate::actors::shard::Shared;
 
 /// See the module.
 #[derive(Clone)]
@@ -35,7 +35,7 @@ pub struct LocalShard(pub(super) Rc<Local>);
 pub(super) struct Local {
     pub(super) shard: RefCell<Shard>,
     pub(super) node: Arc<Node>,
-    pub(super) tree: Arc<Tree>,
+    pub(super) shared: Arc<Shared>,
     /// Whether the writer of the journal is about to be called.
     is_calling: Cell<bool>,
     /// Whether keys are evicted beside the requests.
@@ -166,11 +166,11 @@ impl LocalShard {
     }
 
     /// Shares `shard` with its thread.
-    pub fn new(node: Arc<Node>, tree: Arc<Tree>, shard: Shard) -> Self {
+    pub fn new(node: Arc<Node>, shared: Arc<Shared>, shard: Shard) -> Self {
         LocalShard(Rc::new(Local {
             shard: RefCell::new(shard),
             node,
-            tree,
+            shared,
             is_calling: Cell::new(false),
             is_evicting: Cell::new(false),
             is_expiring: Cell::new(false),
@@ -254,7 +254,7 @@ impl LocalShard {
         };
         std::mem::forget(guard);
         if evicts && !self.0.is_evicting.get() {
-            self.0.tree.room.call_evictor();
+            self.0.shared.room.call_evictor();
         }
         if journalled.is_some() {
             self.call_writer();
@@ -288,8 +288,10 @@ impl LocalShard {
 
 impl Local {
     fn write_directly(&self) -> bool {
-        let writer = self.tree.direct_writer.get();
-        writer.is_some_and(DirectWriter::try_write)
+        self.shared
+            .write_directly
+            .get()
+            .is_some_and(|write| write())
     }
 
     /// Until nothing more comes, or for [`GATHER`].

@@ -10,19 +10,16 @@ use almandine_cluster::failover::Beat;
 use almandine_cluster::frame::Publish;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::Applied;
+use almandine_engine::clients::session::Session;
 use almandine_engine::journal::{Awaited, Id};
 use almandine_engine::replication::Obstacle;
 use almandine_engine::report::{Detail, ShardReport};
-use almandine_engine::session::Session;
-use almandine_engine::shard::Progress;
 use almandine_engine::shard::following::{Copy, Followed};
 use almandine_engine::shard::migrations::Moved;
 use almandine_engine::shard::snapshot::Purpose;
+use almandine_engine::shard::{Progress, loading};
 use almandine_protocol::Batch;
 use almandine_storage::KeyTransfer;
-
-use crate::actors::connection::messages::Answered;
-use crate::actors::failure_detector::messages::WritesPaused;
 
 /// The requests of several connections of one worker, gathered over a turn of its event loop.
 #[derive(Debug, Message)]
@@ -124,7 +121,7 @@ pub struct AnswerWaiter {
     pub answer: &'static [u8],
 }
 
-/// What the client has removed by FLUSHALL SYNC is free. Sent by the thread of [`Lazyfree`](almandine_engine::lazyfree::Lazyfree).
+/// What the client has removed by FLUSHALL SYNC is free. Sent by the thread of [`Lazyfree`](almandine_engine::node::lazyfree::Lazyfree).
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Flushed {
@@ -379,3 +376,23 @@ pub struct Published(pub Publish);
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct CutLog;
+
+/// A batch that ran on another thread is back. Sent to the `ConnectionActor`.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct Answered(pub BatchDone);
+
+/// No write is under way any more: the stream ends here for now. Sent to whoever asked for the pause.
+#[derive(Debug, Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub struct WritesPaused {
+    /// As in [`PauseWrites`].
+    pub round: Beat,
+    /// See above.
+    pub offset: u64,
+}
+
+/// The keyspace holds what was on the disk. Sent to the `NodeActor`. Answered by `Serve` once the files are open.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct Recovered(pub loading::Recovered);

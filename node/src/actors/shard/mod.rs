@@ -13,29 +13,26 @@ mod snapshots;
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, Handler, Recipient};
-use almandine_engine::moment::Moment;
+use almandine_engine::clients::session::Session;
 use almandine_engine::node::Node;
-use almandine_engine::pubsub::Subscriptions;
+use almandine_engine::others::pubsub::Subscriptions;
+use almandine_engine::process::moment::Moment;
 use almandine_engine::report::ShardReport;
-use almandine_engine::session::Session;
 use almandine_engine::shard::loading::{self, Loader};
 use almandine_engine::shard::{Requests, Shard};
 use tracing::error;
 
 use self::handle::LocalShard;
 use self::messages::{
-    AnswerWaiter, BatchDone, Decided, ExecuteBatches, Flushed, Forget, Load, Migrated, RemoteBatch,
-    Report, Serve, Settle,
+    AnswerWaiter, Answered, BatchDone, Decided, ExecuteBatches, Flushed, Forget, Load, Migrated,
+    Recovered, RemoteBatch, Report, Serve, Settle,
 };
 use self::snapshots::Snapshots;
-use super::Tree;
-use super::connection::messages::Answered;
 use super::exit_guard::ExitGuard;
-use super::node::messages::Recovered;
 
 /// How often the shard looks after expiry and blocked clients.
 const TICK: Duration = Duration::from_millis(10);
@@ -43,6 +40,17 @@ const TICK: Duration = Duration::from_millis(10);
 const LOAD_SLICE: Duration = Duration::from_millis(20);
 /// Mailbox; bounds `send` only.
 const MAILBOX: usize = 4096;
+
+/// What the shards of a node have in common, for any thread.
+#[derive(Default)]
+pub struct Shared {
+    /// Memory for requests that are too long for what is free.
+    pub room: room::Room,
+    /// Appends what the journal holds to the file on the calling thread; false = the disk thread must be called.
+    pub write_directly: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    /// Set when clients are served for the first time.
+    pub is_served: OnceLock<()>,
+}
 
 /// See the module.
 pub struct ShardActor {
@@ -61,7 +69,7 @@ impl ShardActor {
     /// An empty keyspace.
     pub fn new(
         node: Arc<Node>,
-        tree: Arc<Tree>,
+        shared: Arc<Shared>,
         pubsub: Rc<RefCell<Subscriptions>>,
         seed: u64,
         root: Recipient<Recovered>,
@@ -72,7 +80,7 @@ impl ShardActor {
         shard.make_clients_wait();
         node.saving.set_loading(loading::has_files(&node.params()));
         ShardActor {
-            shard: LocalShard::new(node.clone(), tree, shard),
+            shard: LocalShard::new(node.clone(), shared, shard),
             node,
             loader: None,
             snapshots: Snapshots::default(),
@@ -85,14 +93,14 @@ impl ShardActor {
     /// A shard beside the first, which runs what concerns the slots that it is given.
     pub fn beside_the_first(
         node: Arc<Node>,
-        tree: Arc<Tree>,
+        shared: Arc<Shared>,
         seed: u64,
         root: Recipient<Recovered>,
         exit_guard: ExitGuard,
     ) -> Self {
         let shard = Shard::new(node.clone(), Rc::default(), seed).beside_the_first();
         ShardActor {
-            shard: LocalShard::new(node.clone(), tree, shard),
+            shard: LocalShard::new(node.clone(), shared, shard),
             node,
             loader: None,
             snapshots: Snapshots::default(),
@@ -207,7 +215,7 @@ impl Handler<Serve> for ShardActor {
         self.node.saving.lock().saved_changes = changes;
         self.node.saving.set_changes(changes);
         self.node.saving.set_loading(false);
-        self.shard.0.tree.is_served.get_or_init(|| ());
+        self.shard.0.shared.is_served.get_or_init(|| ());
     }
 }
 

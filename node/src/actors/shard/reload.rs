@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use actix::{Context, Handler};
-use almandine_engine::moment::Moment;
+use almandine_engine::process::moment::Moment;
 use tracing::{error, info};
 
 use super::ShardActor;

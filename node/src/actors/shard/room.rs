@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use actix::{Context, Handler, Message, Recipient};
 use almandine_catalog::params::{Params, Policy};
-use almandine_engine::memory;
-use almandine_engine::moment::Moment;
+use almandine_engine::process::memory;
+use almandine_engine::process::moment::Moment;
 use almandine_engine::shard::eviction::EvictionProgress;
 use tokio::sync::oneshot;
 
@@ -138,7 +138,7 @@ impl LocalShard {
 
     /// Returns how long to wait until the next slice; none if there is none.
     fn evict_slice(&self, budget: Duration) -> Option<Duration> {
-        let room = &self.0.tree.room;
+        let room = &self.0.shared.room;
         let wanted = room.wanted();
         let (made, _) = self.with(|shard| {
             shard.begin(Moment::now());

@@ -11,7 +11,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use actix::{Addr, AsyncContext, Context, Handler};
-use almandine_engine::moment::Moment;
+use almandine_engine::process::moment::Moment;
 use tracing::error;
 
 use super::handle::{AbortOnPanic, LocalShard};

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
-use almandine_engine::moment::Moment;
+use almandine_engine::process::moment::Moment;
 use almandine_engine::shard::eviction::room_for_snapshot;
 use almandine_engine::shard::snapshot::Slice;
 

@@ -1,11 +1,11 @@
 //! What changes nobody: ACL CAT, ACL DRYRUN, ACL GENPASS, ACL HELP.
 
-use almandine_catalog::{Acl, Fault};
+use almandine_catalog::index::wrong_subcommand_syntax;
+use almandine_catalog::{Acl, Fault, index};
 
 use crate::acl::{Reason, Request};
 use crate::commands::help::help;
-use crate::commands::table::{self, wrong_subcommand_syntax};
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, Outcome, table};
 
 /// Bits of a password when nobody says how many.
 const PASSWORD_BITS: usize = 256;
@@ -27,7 +27,7 @@ pub(super) fn cat(call: &mut Call<'_>) -> Outcome {
     };
     let category = Acl::named(name);
     let category = category.ok_or_else(|| Fault::quoting("ERR Unknown category '", name, "'"))?;
-    let commands = table::ids().map(|id| id.command());
+    let commands = table::index().ids().map(|id| table::entry(id));
     let names: Vec<&str> = commands
         .filter(|command| command.categories().contains(category))
         .map(|command| command.name)
@@ -45,9 +45,10 @@ pub(super) fn dryrun(call: &mut Call<'_>) -> Outcome {
     let name = call.args.at(2);
     let user = acl.user(name);
     let user = user.ok_or_else(|| Fault::quoting("ERR User '", name, "' not found"))?;
-    let id = table::resolve(request)
+    let id = table::index()
+        .resolve(request)
         .map_err(|_| Fault::quoting("ERR Command '", request.at(0), "' not found"))?;
-    table::check_arity(id.command(), request.len())?;
+    index::check_arity(table::entry(id), request.len())?;
     let denied = user.check(&Request {
         id,
         args: request,
@@ -60,7 +61,7 @@ pub(super) fn dryrun(call: &mut Call<'_>) -> Outcome {
     };
     let object = request.get(denial.at).unwrap_or_default();
     let (before, object, after): (&str, &[u8], &str) = match denial.reason {
-        Reason::Command => ("run the '", id.command().name.as_bytes(), "' command"),
+        Reason::Command => ("run the '", table::entry(id).name.as_bytes(), "' command"),
         Reason::Key => ("access the '", object, "' key"),
         Reason::Channel => ("access the '", object, "' channel"),
         Reason::Database => ("access database ", object, ""),

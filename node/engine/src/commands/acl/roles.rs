@@ -5,10 +5,10 @@ use almandine_catalog::Fault;
 use super::users::{write_fields, write_selectors};
 use super::{end_the_forbidden, refusal};
 use crate::acl::Defaults;
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, Outcome, table};
 
 pub(super) fn setrole(call: &mut Call<'_>) -> Outcome {
-    let (args, defaults) = (call.args, Defaults::of(call.params));
+    let (args, defaults) = (call.args, Defaults::of(call.params, table::index()));
     let changed = call
         .services
         .accounts()

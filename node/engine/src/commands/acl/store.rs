@@ -1,11 +1,11 @@
 //! ACL LOAD, ACL SAVE and ACL LOG.
 
 use almandine_catalog::Fault;
+use almandine_catalog::index::wrong_subcommand_syntax;
 
 use super::end_the_forbidden;
 use crate::acl::file;
-use crate::commands::table::wrong_subcommand_syntax;
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, Outcome, table};
 
 /// Entries told when no count is given.
 const DEFAULT_COUNT: usize = 10;
@@ -22,7 +22,7 @@ pub(super) fn load(call: &mut Call<'_>) -> Outcome {
         return Err(NO_FILE);
     }
     // Nobody waits for the disk who asks for the users meanwhile.
-    let read = file::read(&call.services.latest_params());
+    let read = file::read(&call.services.latest_params(), table::index());
     let read = read.map_err(|errors| Fault::text(format!("ERR {errors}")))?;
     let (_, after) = call.services.accounts().change(|acl| {
         acl.replace_by(read);

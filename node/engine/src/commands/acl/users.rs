@@ -5,10 +5,10 @@ use almandine_protocol::Reply;
 
 use super::{end_the_forbidden, refusal};
 use crate::acl::{DEFAULT_USER, Defaults, Reader, Selector};
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, Outcome, table};
 
 pub(super) fn setuser(call: &mut Call<'_>) -> Outcome {
-    let (args, defaults) = (call.args, Defaults::of(call.params));
+    let (args, defaults) = (call.args, Defaults::of(call.params, table::index()));
     let changed = call
         .services
         .accounts()

@@ -8,7 +8,7 @@ use super::filter::{Filter, parse_kind};
 use crate::acl::AclSnapshot;
 use crate::clients::{Client, Clients};
 use crate::commands::{Call, Outcome};
-use crate::shard::OtherClients;
+use crate::others::OtherClients;
 
 pub(in crate::commands) fn kill(call: &mut Call<'_>) -> Outcome {
     if call.args.len() == 3 {

@@ -7,8 +7,7 @@ use almandine_protocol::number;
 
 use super::filter::{Filter, parse_kind};
 use crate::clients::{Client, Peer, Profile};
-use crate::commands::table::CommandId;
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, Outcome, table};
 
 pub(in crate::commands) fn info(call: &mut Call<'_>) -> Outcome {
     let client = &call.session.client;
@@ -64,7 +63,9 @@ pub(crate) fn describe(
 ) -> String {
     let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     let last = client.last_command.load(Ordering::Relaxed);
-    let command = CommandId::from_index(last as usize).map_or("NULL", |id| id.command().name);
+    let command = table::index()
+        .id_at(last as usize)
+        .map_or("NULL", |id| table::entry(id).name);
     let (query, output) = (load(&client.query_buffer), load(&client.output_buffer));
     let total = client.memory(profile);
     let redirect = profile.tracking.map_or(-1, |how| how.redirect as i64);

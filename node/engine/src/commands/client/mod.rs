@@ -6,6 +6,7 @@ mod kill;
 mod list;
 mod tracking;
 
+use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Args, Fault};
 use almandine_protocol::Reply;
 
@@ -14,11 +15,10 @@ pub(super) use self::kill::end;
 pub(crate) use self::kill::forget;
 pub(crate) use self::list::describe;
 use super::help::help;
-use super::table::wrong_subcommand_syntax;
 use super::{Call, Outcome};
-use crate::pause::{PauseScope, Purpose};
-use crate::session::Replies;
-use crate::shard::Waiter;
+use crate::clients::pause::{PauseScope, Purpose};
+use crate::clients::session::Replies;
+use crate::others::Waiter;
 
 pub(in crate::commands) fn id(call: &mut Call<'_>) -> Outcome {
     call.reply.integer(call.session.id() as i64);
@@ -200,7 +200,7 @@ pub(in crate::commands) fn unblock(call: &mut Call<'_>) -> Outcome {
             }
             None
         };
-        waiter.acl(call.stats, answer.len(), failed, call.now_ms);
+        waiter.count(call.stats, answer.len(), failed, call.now_ms);
         call.others.outgoing.unblock(&waiter.session.client, answer);
     }
     Ok(())

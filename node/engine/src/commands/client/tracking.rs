@@ -1,11 +1,11 @@
-//! CLIENT TRACKING and what belongs to it; see [`crate::shard::tracking`].
+//! CLIENT TRACKING and what belongs to it; see [`crate::others::tracking`].
 
 use almandine_catalog::{Args, Fault};
 use almandine_protocol::Reply;
 
+use crate::clients::session::Tracks;
 use crate::commands::{Call, Outcome};
-use crate::shard::Tracks;
-use crate::shard::tracking::{Options, Tracker};
+use crate::others::tracking::{Options, Tracker};
 
 /// The modes of CLIENT TRACKING.
 #[derive(Debug, Default)]

@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 
 use almandine_catalog::Fault;
+use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::params::BUS_OFFSET;
 use almandine_cluster::topology::Change;
 use almandine_protocol::number;
 
 use super::{myself, named, propose, refused, topology, unknown};
-use crate::commands::table::wrong_subcommand_syntax;
+use crate::cluster::change::{ClusterChange, Force};
 use crate::commands::{Call, Outcome};
-use crate::orders::{ClusterChange, Force};
 
 /// Inside a transaction the other node is not in the draft: whether it comes is decided by both.
 pub(super) fn meet(call: &mut Call<'_>) -> Outcome {

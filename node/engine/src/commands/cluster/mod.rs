@@ -11,7 +11,7 @@
 //!   entries.rs the table
 //! ```
 //!
-//! Whoever changes something proposes it to the [`ClusterState`](crate::shard::ClusterState); the reply that the handler writes is sent when
+//! Whoever changes something proposes it to the [`ClusterState`](crate::cluster::ClusterState); the reply that the handler writes is sent when
 //! the cluster has decided so.
 
 mod client;
@@ -33,7 +33,7 @@ use almandine_protocol::number;
 
 pub use self::entries::COMMANDS;
 use super::{Call, Outcome};
-use crate::cluster_errors::refused;
+use crate::cluster::errors::refused;
 
 const DISABLED: Fault = Fault::new("ERR This instance has cluster support disabled");
 const NOT_A_SLOT: Fault = Fault::new("ERR Invalid or out of range slot");

@@ -2,12 +2,12 @@
 
 use std::io;
 
+use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Args, Fault};
 use almandine_cluster::view::Tree;
 
 use super::myself;
 use super::show::write;
-use crate::commands::table::wrong_subcommand_syntax;
 use crate::commands::{Call, Outcome};
 use crate::quarantine::{Kept, Quarantine};
 

@@ -3,9 +3,9 @@
 use almandine_cluster::machine::Order;
 use almandine_cluster::topology::Change;
 
+use crate::cluster::change::ClusterChange;
 use crate::cluster::testing::{cluster_view, name};
 use crate::commands::testing::Bench;
-use crate::orders::ClusterChange;
 
 /// What the last command wants, in the words of the log.
 fn wanted(bench: &Bench) -> Vec<String> {

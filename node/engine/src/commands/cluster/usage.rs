@@ -1,12 +1,12 @@
 //! The keys of slots.
 
 use almandine_catalog::Fault;
+use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_cluster::slot::Slot;
 use almandine_cluster::view::{Metric, Order, SlotUsage};
 
 use super::show::{with_view, write};
 use super::{myself, slot};
-use crate::commands::table::wrong_subcommand_syntax;
 use crate::commands::{Call, Outcome};
 
 fn known_slot(number: i64) -> Option<Slot> {

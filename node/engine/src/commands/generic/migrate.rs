@@ -10,10 +10,10 @@ use almandine_catalog::{
 use almandine_protocol::write_request;
 use almandine_storage::rdb;
 
-use crate::commands::call::Wait;
 use crate::commands::{Call, Command, Outcome, Run};
-use crate::orders::{Migrate, Order};
-use crate::shard::migrations::Migration;
+use crate::node::orders::{Migrate, Order};
+use crate::others::migrations::Migration;
+use crate::others::wait::Wait;
 
 /// Milliseconds where the request names no time above zero.
 const TIMEOUT_MS: u64 = 1000;
@@ -104,7 +104,7 @@ fn migrate(call: &mut Call<'_>) -> Outcome {
         keys: count,
     }));
     if !is_begun {
-        call.others.migrations.cancel(ticket);
+        call.others.migrations.end(ticket);
         return Err(Fault::new(
             "IOERR error or timeout connecting to the client",
         ));

@@ -167,7 +167,7 @@ fn check_rights(option: &str, call: &Call<'_>) -> Outcome {
         db: call.db,
         db_count: call.dbs.count(),
     };
-    let id = table::find_own(call.command.name.as_bytes());
+    let id = table::index().find_own(call.command.name.as_bytes());
     match id.is_some_and(|id| login.user().may_read_all_keys(&request(id))) {
         true => Ok(()),
         false => Err(Fault::text(format!(

@@ -1,6 +1,6 @@
 //! HIMPORT: many hashes with the same fields, whose names the client sends once.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use almandine_catalog::events::Class;
@@ -8,9 +8,6 @@ use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::{Hash, Kind, Value};
 
 use crate::commands::{Call, Command, Outcome, Run};
-
-/// The names of fields that a client has prepared, by the name that it has given them.
-pub type FieldSets = BTreeMap<Vec<u8>, Arc<[Vec<u8>]>>;
 
 fn prepare(call: &mut Call<'_>) -> Outcome {
     let fields: Arc<[Vec<u8>]> = call.args.from(3).map(<[u8]>::to_vec).collect();

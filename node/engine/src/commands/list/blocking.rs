@@ -6,10 +6,10 @@ use almandine_storage::list::End;
 
 use super::ends::{move_element, pop_many};
 use super::{end_at, note_popped, pop_name};
-use crate::commands::call::Nothing;
 use crate::commands::element::bulk;
 use crate::commands::wait::{PopQuery, deadline, wait_for};
 use crate::commands::{Call, Command, Outcome, Run};
+use crate::others::wait::Nothing;
 
 fn blpop(call: &mut Call<'_>) -> Outcome {
     pop_first(call, End::Left)

@@ -5,9 +5,9 @@ use almandine_storage::Kind;
 use almandine_storage::list::End;
 
 use super::{end_at, note_popped, note_pushed};
-use crate::commands::call::Nothing;
 use crate::commands::wait::{deadline, wait_for};
 use crate::commands::{Call, Command, Outcome, Run};
+use crate::others::wait::Nothing;
 
 /// What is moved, and how.
 #[derive(Debug, Clone, Copy)]

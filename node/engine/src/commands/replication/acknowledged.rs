@@ -4,10 +4,10 @@ use almandine_catalog::{Args, Fault};
 use almandine_protocol::Reply;
 use almandine_storage::Kind;
 
-use crate::commands::call::{Acknowledgements, Nothing, Wait};
 use crate::commands::wait::after;
 use crate::commands::{Call, Outcome, Services};
-use crate::orders::Order;
+use crate::node::orders::Order;
+use crate::others::wait::{Acknowledgements, Nothing, Wait};
 
 pub(super) fn wait(call: &mut Call<'_>) -> Outcome {
     if call.services.replication().is_replica() {

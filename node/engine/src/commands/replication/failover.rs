@@ -4,7 +4,7 @@ use almandine_catalog::Fault;
 
 use super::group;
 use crate::commands::{Call, Outcome};
-use crate::orders::Order;
+use crate::node::orders::Order;
 use crate::replication::{Plan, ReplicaState};
 
 pub(super) fn failover(call: &mut Call<'_>) -> Outcome {

@@ -12,9 +12,10 @@ use almandine_catalog::Fault;
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Change, ExternalPrimary, Topology};
 
-use crate::cluster_errors::refused;
+use crate::cluster::change::{ClusterChange, Force};
+use crate::cluster::errors::refused;
 use crate::commands::{Call, Outcome};
-use crate::orders::{ClusterChange, Force, Order, Switch};
+use crate::node::orders::{Order, Switch};
 use crate::replication::Plan;
 
 const NO_GROUP: Fault = Fault::new("ERR This instance is of no replication group");

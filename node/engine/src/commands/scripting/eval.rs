@@ -4,9 +4,8 @@ use almandine_catalog::{Acl, Begin, Fault, Find, Flags, Group, KeyFlags, KeySpec
 use almandine_lua::Dialect;
 
 use crate::commands::{Call, Command, Outcome, Run};
-use crate::scripting::Script;
 use crate::scripting::scripts::{self, Digest};
-use crate::shard::Program;
+use crate::scripting::{Program, Script};
 
 const NO_SCRIPT: Fault = Fault::new("NOSCRIPT No matching script. Please use EVAL.");
 
@@ -43,7 +42,7 @@ fn run_script(call: &mut Call<'_>, digest: &Digest, keys: usize, is_read_only: b
     run(
         call,
         Script {
-            command: call.command,
+            command: call.command.name,
             dialect: Dialect::Scripts,
             chunk,
             name: digest.to_vec(),
@@ -72,7 +71,7 @@ fn call_function(call: &mut Call<'_>, is_read_only: bool) -> Outcome {
     run(
         call,
         Script {
-            command: call.command,
+            command: call.command.name,
             dialect: Dialect::Functions,
             chunk,
             name: name.to_vec(),

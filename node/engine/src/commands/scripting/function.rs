@@ -1,5 +1,6 @@
 //! FUNCTION: the libraries whose functions FCALL calls.
 
+use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, Fault, Flags, Group};
 use almandine_lua::Dialect;
 use almandine_storage::glob::Glob;
@@ -7,7 +8,6 @@ use almandine_storage::rdb::{dump_functions, restore_functions};
 
 use super::script::ONE_SHARD;
 use crate::commands::help::help;
-use crate::commands::table::wrong_subcommand_syntax;
 use crate::commands::{Call, Command, Outcome, Run};
 use crate::scripting::functions::{Functions, Policy};
 

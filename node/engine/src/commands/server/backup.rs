@@ -7,8 +7,8 @@ use almandine_catalog::{Fault, Flags, Group};
 use super::saves::{order, wait_for};
 use crate::commands::help::help;
 use crate::commands::{Call, Command, Outcome, Run};
-use crate::orders::FileOrder;
-use crate::saving::{Backup, Stage};
+use crate::node::orders::FileOrder;
+use crate::node::saving::{Backup, Stage};
 
 fn start(call: &mut Call<'_>) -> Outcome {
     let dir = &call.params.backupdirname;

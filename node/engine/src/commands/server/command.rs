@@ -1,17 +1,16 @@
 //! COMMAND: what there is to know about the commands.
 
 use almandine_catalog::{
-    Acl, Args, Begin, Fault, Find, Flags, Group, KeyFlags, KeySpec, Traits, docs, keys,
+    Acl, Args, Begin, Fault, Find, Flags, Group, KeyFlags, KeySpec, Traits, docs, index, keys,
 };
 use almandine_protocol::Reply;
 use almandine_storage::glob::Glob;
 
-use crate::commands::table::{self, CommandId};
-use crate::commands::{Call, Command, Outcome, Run, help};
+use crate::commands::{Call, Command, Outcome, Run, help, table};
 
 /// Those that clients have a name for, without subcommands.
 fn commands() -> impl Iterator<Item = &'static Command> {
-    let commands = table::callable().map(CommandId::command);
+    let commands = table::index().callable().map(table::entry);
     commands.filter(|command| !command.name.contains('|'))
 }
 
@@ -28,7 +27,10 @@ fn command_count(call: &mut Call<'_>) -> Outcome {
 
 fn command_docs(call: &mut Call<'_>) -> Outcome {
     let all = call.args.len() == 2;
-    let named = call.args.from(2).filter_map(table::find_full);
+    let named = call
+        .args
+        .from(2)
+        .filter_map(|name| table::index().find_full(name));
     let place = call.reply.reserve();
     let mut pairs = 0;
     let mut document = |command: &Command| {
@@ -39,7 +41,7 @@ fn command_docs(call: &mut Call<'_>) -> Outcome {
     if all {
         commands().for_each(&mut document);
     } else {
-        named.for_each(|id| document(id.command()));
+        named.for_each(|id| document(table::entry(id)));
     }
     call.reply.fill_map(place, pairs);
     Ok(())
@@ -72,8 +74,8 @@ fn command_info(call: &mut Call<'_>) -> Outcome {
     }
     call.reply.array(call.args.len() - 2);
     for name in call.args.from(2) {
-        match table::find_full(name) {
-            Some(id) => describe(&mut call.reply, id.command()),
+        match table::index().find_full(name) {
+            Some(id) => describe(&mut call.reply, table::entry(id)),
             None => call.reply.null(),
         }
     }
@@ -84,7 +86,7 @@ fn command_list(call: &mut Call<'_>) -> Outcome {
     let filter = Filter::parse(call.args)?;
     let place = call.reply.reserve();
     let mut count = 0;
-    for command in table::callable().map(CommandId::command) {
+    for command in table::index().callable().map(table::entry) {
         if filter.passes(command) {
             call.reply.bulk(command.shown_name().as_bytes());
             count += 1;
@@ -143,13 +145,14 @@ fn answer_keys(
     request: Args<'_>,
     mut write: impl FnMut(&mut Reply<'_>, keys::Key),
 ) -> Outcome {
-    let command = table::resolve(request)
-        .map_err(|_| Fault::new("ERR Invalid command specified"))?
-        .command();
+    let id = table::index()
+        .resolve(request)
+        .map_err(|_| Fault::new("ERR Invalid command specified"))?;
+    let command = table::entry(id);
     if !keys::has_keys(command) {
         return Err(Fault::new("ERR The command has no key arguments"));
     }
-    table::check_arity(command, request.len())
+    index::check_arity(command, request.len())
         .map_err(|_| Fault::new("ERR Invalid number of arguments specified for command"))?;
     let place = reply.reserve();
     let mut count = 0;
@@ -499,7 +502,7 @@ mod tests {
     fn list_passes_its_filter() {
         let mut bench = Bench::new();
         let all = bench.run("COMMAND LIST");
-        assert!(all.starts_with(&format!("*{}\r\n", table::count())));
+        assert!(all.starts_with(&format!("*{}\r\n", table::index().count())));
         assert_eq!(bench.run("COMMAND LIST FILTERBY MODULE x"), "*0\r\n");
         assert_eq!(bench.run("COMMAND LIST FILTERBY ACLCAT nope"), "*0\r\n");
         let hashes = bench.run("COMMAND LIST filterby aclcat HASH");

@@ -3,8 +3,9 @@
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Acl, Fault, Flags, Group, Note};
 
-use crate::commands::{Call, Command, Outcome, Run, Wait};
-use crate::orders::Order;
+use crate::commands::{Call, Command, Outcome, Run};
+use crate::node::orders::Order;
+use crate::others::wait::Wait;
 
 fn dbsize(call: &mut Call<'_>) -> Outcome {
     call.reply.length(call.dbs[call.db].len());

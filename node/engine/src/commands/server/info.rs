@@ -6,7 +6,7 @@ use almandine_catalog::{Acl, Args, Flags, Group};
 
 use self::text::Text;
 use crate::commands::{Call, Command, Outcome, Run};
-use crate::moment::now_ms;
+use crate::process::moment::now_ms;
 use crate::report::Source;
 use crate::report::clients::Clients;
 use crate::report::commands::{Commands, Errors, Latencies};

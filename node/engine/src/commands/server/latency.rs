@@ -3,11 +3,10 @@
 mod doctor;
 mod graph;
 
-use almandine_catalog::{Fault, Flags, Group};
+use almandine_catalog::{CommandId, Fault, Flags, Group};
 
 use crate::commands::help::help;
-use crate::commands::table::{self, CommandId};
-use crate::commands::{Call, Command, Outcome, Run};
+use crate::commands::{Call, Command, Outcome, Run, table};
 
 fn latency_doctor(call: &mut Call<'_>) -> Outcome {
     let report = doctor::report(&call.stats.latency, call.params, call.now_ms / 1000);
@@ -69,7 +68,7 @@ const HELP: &[(&str, &[&str])] = &[
 /// Commands without a call, and names that nobody has, are left out. The name of a container stands for its subcommands.
 fn latency_histogram(call: &mut Call<'_>) -> Outcome {
     let ids: Vec<CommandId> = match call.args.len() {
-        2 => table::ids().collect(),
+        2 => table::index().ids().collect(),
         _ => call.args.from(2).flat_map(family).collect(),
     };
     let place = call.reply.reserve();
@@ -79,7 +78,7 @@ fn latency_histogram(call: &mut Call<'_>) -> Outcome {
             continue;
         };
         told += 1;
-        call.reply.bulk(id.command().name.as_bytes());
+        call.reply.bulk(table::entry(id).name.as_bytes());
         call.reply.map(2);
         call.reply.bulk(b"calls");
         call.reply.integer(distribution.calls as i64);
@@ -96,12 +95,12 @@ fn latency_histogram(call: &mut Call<'_>) -> Outcome {
 
 /// The command of this name and its subcommands.
 fn family(name: &[u8]) -> Vec<CommandId> {
-    let Some(id) = table::find_full(name) else {
+    let Some(id) = table::index().find_full(name) else {
         return Vec::new();
     };
-    let command = id.command();
+    let command = table::entry(id);
     let subcommands = command.subcommands().iter();
-    let subcommands = subcommands.filter_map(|sub| table::find_full(sub.name.as_bytes()));
+    let subcommands = subcommands.filter_map(|sub| table::index().find_full(sub.name.as_bytes()));
     std::iter::once(id).chain(subcommands).collect()
 }
 

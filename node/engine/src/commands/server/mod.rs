@@ -145,8 +145,9 @@ mod tests {
                 .iter()
                 .any(|c| name.split('|').next() == Some(c.name))
         };
-        for command in table::ids()
-            .map(|id| id.command())
+        for command in table::index()
+            .ids()
+            .map(|id| table::entry(id))
             .filter(|c| server(c.name))
         {
             assert!(!command.summary.is_empty(), "{}", command.name);

@@ -5,8 +5,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use almandine_catalog::params::ShutdownOptions;
 use almandine_catalog::{Fault, Flags, Group, Note, Traits};
 
-use crate::commands::{Call, Command, Outcome, Run, Wait};
-use crate::orders::{Ending, Order, Shutdown};
+use crate::commands::{Call, Command, Outcome, Run};
+use crate::node::orders::{Ending, Order, Shutdown};
+use crate::others::wait::Wait;
 
 const SHUTDOWN_FAILED: Fault = Fault::new("ERR Errors trying to SHUTDOWN. Check logs.");
 

@@ -2,8 +2,9 @@
 
 use almandine_catalog::{Acl, Fault, Flags, Group};
 
-use crate::commands::{Call, Command, Outcome, Run, Wait};
-use crate::orders::{FileOrder, Order};
+use crate::commands::{Call, Command, Outcome, Run};
+use crate::node::orders::{FileOrder, Order};
+use crate::others::wait::Wait;
 
 const SAVING: Fault = Fault::new("ERR Background save already in progress");
 

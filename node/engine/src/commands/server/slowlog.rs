@@ -1,9 +1,9 @@
 //! SLOWLOG and COMMANDLOG: commands that took long, asked much or answered much.
 
+use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Fault, Flags, Group};
 
 use crate::commands::help::help;
-use crate::commands::table::wrong_subcommand_syntax;
 use crate::commands::{Call, Command, Outcome, Run};
 use crate::stats::commandlog::Kind;
 

@@ -6,7 +6,8 @@ use almandine_protocol::Reply;
 use almandine_protocol::number::Itoa;
 
 use super::super::random::{Count, repeat};
-use super::super::{Call, Changes, Outcome, element};
+use super::super::{Call, Outcome, element};
+use crate::journal::Changes;
 
 /// Members in one SREM of the journal.
 const JOURNALLED_AT_ONCE: usize = 1024;

@@ -6,9 +6,9 @@ use almandine_storage::{Kind, StrRef, ValueRef, Zset};
 
 use super::bounds::{Bounds, score_edge};
 use super::note_removed;
-use crate::commands::call::Nothing;
 use crate::commands::wait::{deadline, pop_count, wait_for};
 use crate::commands::{Call, Command, Outcome, Run};
+use crate::others::wait::Nothing;
 
 /// Which members of the source are meant.
 enum Choice<'a> {

@@ -5,9 +5,9 @@ use almandine_protocol::Version;
 use almandine_storage::Kind;
 
 use super::note_removed;
-use crate::commands::call::Nothing;
 use crate::commands::wait::{PopQuery, deadline, wait_for};
 use crate::commands::{Call, Command, Outcome, Run};
+use crate::others::wait::Nothing;
 
 /// One end of the order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

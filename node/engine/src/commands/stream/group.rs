@@ -1,11 +1,11 @@
 //! XGROUP: groups and their consumers.
 
+use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::Stream;
 use almandine_storage::stream::{self, Id};
 
 use super::super::help::help;
-use super::super::table::wrong_subcommand_syntax;
 use super::super::{Call, Command, Outcome, Run};
 use super::{changed, ids, no_such_group, seen_ms};
 

@@ -1,12 +1,12 @@
 //! XINFO: streams, groups and consumers for people and monitors.
 
+use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Reply, Reserved};
 use almandine_storage::Stream;
 use almandine_storage::stream::{self, Consumer, Id};
 
 use super::super::help::help;
-use super::super::table::wrong_subcommand_syntax;
 use super::super::{Call, Command, Outcome, Run};
 use super::{entries, no_such_group};
 

@@ -5,7 +5,7 @@
 //!   trim.rs     XTRIM, and the options it shares          entries.rs  entries in replies
 //!   delete.rs   XDEL, XDELEX, XACKDEL                     effects.rs  what replicas are told
 //!   range.rs    XLEN, XRANGE, XREVRANGE
-//!   read.rs     XREAD, XREADGROUP; query.rs their arguments, waiting.rs what they wait for
+//!   read.rs     XREAD, XREADGROUP; query.rs their arguments
 //!   group.rs    XGROUP
 //!   pending.rs  XACK, XNACK, XPENDING                     claim.rs    XCLAIM, XAUTOCLAIM
 //!   info.rs     XINFO
@@ -26,16 +26,14 @@ pub(super) mod read;
 #[cfg(test)]
 mod tests;
 pub(super) mod trim;
-mod waiting;
 
 use almandine_catalog::Fault;
 use almandine_catalog::events::Class;
 use almandine_storage::Stream;
 
-use super::{Call, Changes};
-use crate::moment;
-
-pub use waiting::Reading;
+use super::Call;
+use crate::journal::Changes;
+use crate::process::moment;
 
 /// Whether the request was run elsewhere before: time stands still for it, and what could come out otherwise is settled.
 fn is_replayed(call: &Call<'_>) -> bool {

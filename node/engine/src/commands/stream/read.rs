@@ -6,12 +6,11 @@ use almandine_protocol::{Reply, Reserved, Version};
 use almandine_storage::Stream;
 use almandine_storage::stream::{ConsumerId, Id, Pending};
 
-use super::super::call::Wait;
 use super::super::{Call, Command, Outcome, Run};
 use super::effects::{CreatesPending, Deliveries, Reader};
 use super::query::{Query, Syntax};
-use super::waiting::Reading;
 use super::{entries, ids, no_group, seen_ms};
+use crate::others::wait::{Reading, Wait};
 
 /// Pending entries that are looked at to tell when one can be taken over.
 const LOOKED_AT: usize = 1000;

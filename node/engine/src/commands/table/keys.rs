@@ -36,10 +36,14 @@ fn keys_as(command: &Command, line: &str) -> String {
 
 fn keys(line: &str) -> String {
     let name = line.split(' ').next().unwrap_or_default();
-    let id = table::find(name.as_bytes()).expect("a command of the table");
+    let id = table::index()
+        .find(name.as_bytes())
+        .expect("a command of the table");
     let sub = line.split(' ').nth(1).unwrap_or_default();
-    let id = table::find_subcommand(id, sub.as_bytes()).unwrap_or(id);
-    keys_as(id.command(), line)
+    let id = table::index()
+        .find_subcommand(id, sub.as_bytes())
+        .unwrap_or(id);
+    keys_as(table::entry(id), line)
 }
 
 fn imaginary(name: &'static str, keys: &'static [KeySpec], flags: Flags) -> Command {

@@ -19,7 +19,6 @@ use almandine_storage::VectorSet;
 use almandine_storage::vector::DIMENSIONS_MAX;
 
 pub use self::entries::COMMANDS;
-pub use self::search::Searches;
 use super::{Call, Outcome};
 
 const BAD_VECTOR: Fault = Fault::new("ERR invalid vector specification");

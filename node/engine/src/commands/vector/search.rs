@@ -1,7 +1,5 @@
 //! VSIM. A search that takes long rests: others are served between its turns, and the handler runs again for each.
 
-use std::collections::VecDeque;
-
 use almandine_catalog::{Args, Fault};
 use almandine_protocol::{Reply, Version, number};
 use almandine_storage::VectorSet;
@@ -9,7 +7,7 @@ use almandine_storage::vector::Search;
 
 use super::filter::{Filter, Verdict};
 use super::{Call, Outcome, count, likeness, vector, wrong_dimensions, wrong_input};
-use crate::commands::Wait;
+use crate::others::wait::Wait;
 
 /// Elements that are returned, unless COUNT says how many.
 const COUNT: usize = 10;
@@ -111,37 +109,6 @@ impl<'a> Options<'a> {
 
 const UNKNOWN: Fault = Fault::new("ERR syntax error in VSIM command");
 
-/// Searches that rest, by their clients and sets, the one whose turn is next first.
-#[derive(Debug, Default)]
-pub struct Searches(VecDeque<SuspendedSearch>);
-
-#[derive(Debug)]
-struct SuspendedSearch {
-    client: u64,
-    /// What tells the set from others.
-    set: u64,
-    search: Search,
-}
-
-impl Searches {
-    /// Whose turn is next.
-    pub(crate) fn next(&self) -> Option<u64> {
-        self.0.front().map(|resting| resting.client)
-    }
-
-    /// A client wants nothing any more.
-    pub(crate) fn forget(&mut self, client: u64) {
-        self.0.retain(|resting| resting.client != client);
-    }
-
-    /// The search of a client in a set.
-    fn take(&mut self, client: u64, set: u64) -> Option<Search> {
-        let place = self.0.iter().position(|resting| resting.client == client)?;
-        let resting = self.0.remove(place)?;
-        (resting.set == set).then_some(resting.search)
-    }
-}
-
 pub(super) fn vsim(call: &mut Call<'_>) -> Outcome {
     let (args, client) = (call.args, call.session.id());
     let Some(set) = call.dbs[call.db].vector_set(args.at(1))? else {
@@ -173,12 +140,7 @@ pub(super) fn vsim(call: &mut Call<'_>) -> Outcome {
         }
     });
     if !is_over {
-        let resting = SuspendedSearch {
-            client,
-            set: set.id(),
-            search,
-        };
-        call.others.searches.0.push_back(resting);
+        call.others.searches.suspend(client, set.id(), search);
         return call.wait(Wait::for_others());
     }
     answer(&mut call.reply, set, &options, search);

@@ -227,7 +227,7 @@ fn who_looks_for_others_does_not_name_itself_at_once() {
         let node = node(3);
         apply(&mut alone, vec![Change::AddSlots { node, slots }]);
         let cluster_view = cluster_view_of(3, alone, State::Ok);
-        let data = Node::new(params, 1).in_group(cluster_view, true);
+        let data = Node::new(params, commands::table::index(), 1).in_group(cluster_view, true);
         let cluster = data.cluster.as_ref().expect("it has peers");
         cluster.heard().hears_majority = true;
         assert_eq!(Port::new(Arc::new(data), 1).look(), is_served, "{seeds}");

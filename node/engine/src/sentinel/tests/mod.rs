@@ -112,7 +112,8 @@ fn group_view(topology: Topology, verdicts: &[(u8, Verdict)]) -> GroupView {
 
 fn port(mut params: Params) -> Port {
     params.replication_group = "mymaster".into();
-    let data = Node::new(params, 1).in_group(cluster_view_of(3, group(), State::Ok), true);
+    let data = Node::new(params, commands::table::index(), 1)
+        .in_group(cluster_view_of(3, group(), State::Ok), true);
     let cluster = data.cluster.as_ref().expect("it has peers");
     *cluster.heard() = heard(&[]);
     let mut port = Port::new(Arc::new(data), 1);

@@ -9,6 +9,7 @@ use almandine_catalog::params::Params;
 use almandine_protocol::{Batch, Limits, Parser};
 
 use super::*;
+use crate::commands::table;
 use crate::node::Node;
 
 struct Stage {
@@ -18,7 +19,7 @@ struct Stage {
 
 impl Stage {
     fn new() -> Stage {
-        let node = Arc::new(Node::new(Params::default(), 1));
+        let node = Arc::new(Node::new(Params::default(), table::index(), 1));
         node.replication.follow("127.0.0.1", 1, 0);
         node.journal.turn_on();
         Stage {

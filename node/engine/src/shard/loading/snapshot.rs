@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use almandine_storage::aof::Requests;
 use almandine_storage::rdb::Reader;
 
-use super::import::RdbImport;
 use super::{Contents, LoadError, Loader};
+use crate::journal::import::RdbImport;
 use crate::scripting::functions::Policy;
 use crate::shard::Shard;
 

@@ -1,19 +1,18 @@
 //! What a script calls: which commands it may, and how they are run.
 
-use almandine_catalog::{Args, Fault, Flags};
+use almandine_catalog::{Args, CommandId, Fault, Flags, index};
 use almandine_lua::Machine;
 use almandine_protocol::Reply;
 
 use super::Run;
 use crate::acl::{Access, Context, Request};
-use crate::commands::Command;
-use crate::commands::table::{self, CommandId};
+use crate::clients::session::Session;
+use crate::commands::{Command, table};
 use crate::scripting::Script;
 use crate::scripting::flags::ProgramFlags;
-use crate::session::Session;
 use crate::shard::Shard;
 use crate::shard::executor::execute;
-use crate::shard::monitors::{self, Source};
+use crate::shard::observers::{self, Source};
 
 const UNKNOWN: Fault = Fault::new("ERR Unknown Redis command called from script");
 const ARITY: Fault = Fault::new("ERR Wrong number of args calling Redis command from script");
@@ -115,7 +114,7 @@ impl Shard {
         call.in_exec = true;
         execute(&mut call);
         if !call.others.outgoing.monitors.is_empty() {
-            monitors::show(&mut call, Source::Script);
+            observers::show(&mut call, Source::Script);
         }
         if !session.attached.is_empty() {
             let whole = session.attached.cut_off(reply, 0);
@@ -136,7 +135,7 @@ impl Shard {
         session: &mut Session,
     ) -> Result<(CommandId, &'static Command), Fault> {
         let (id, command) = table::resolve_entry(args).map_err(|_| UNKNOWN)?;
-        table::check_arity(command, args.len()).map_err(|_| ARITY)?;
+        index::check_arity(command, args.len()).map_err(|_| ARITY)?;
         let flags = command.flags;
         if flags.contains(Flags::NOSCRIPT) || command.handler().is_none() {
             return Err(NOT_ALLOWED);
@@ -184,7 +183,7 @@ impl Shard {
         let Ok((id, command)) = table::resolve_entry(args) else {
             return answer(b"-ERR Invalid command passed to redis.acl_check_cmd()\r\n");
         };
-        if table::check_arity(command, args.len()).is_err() {
+        if index::check_arity(command, args.len()).is_err() {
             return answer(b"-ERR Wrong number of args for redis.acl_check_cmd()\r\n");
         }
         let request = Request {

@@ -5,15 +5,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use almandine_catalog::OwnedRequest;
 use almandine_catalog::params::Params;
 use almandine_protocol::{Batch, Limits, Parser};
 
 use super::*;
 use crate::acl::Login;
 use crate::clients::testing::client;
-use crate::moment::Moment;
+use crate::commands::table;
 use crate::node::Node;
-use crate::session::OwnedRequest;
+use crate::process::moment::Moment;
 use crate::shard::{Requests, Stop};
 
 struct Stage {
@@ -27,7 +28,7 @@ impl Stage {
             busy_reply_threshold: 5,
             ..Params::default()
         };
-        let node = Arc::new(Node::new(params, 1));
+        let node = Arc::new(Node::new(params, table::index(), 1));
         node.journal.turn_on();
         Stage {
             shard: Shard::new(node, Rc::new(RefCell::default()), 1),

@@ -11,14 +11,16 @@ use almandine_cluster::view::State;
 use almandine_protocol::{Batch, Limits, Parser};
 
 use crate::acl::Login;
+use crate::clients::Next;
+use crate::clients::session::Session;
 use crate::clients::testing::client;
+use crate::cluster::change::ClusterChange;
 use crate::cluster::testing::{cluster_view, cluster_view_of, name, node, topology};
 use crate::commands::table;
-use crate::moment::Moment;
 use crate::node::Node;
-use crate::orders::{ClusterChange, ClusterRequest, Order};
-use crate::session::Session;
-use crate::shard::{Next, Requests, Shard, Stop};
+use crate::node::orders::{ClusterRequest, Order};
+use crate::process::moment::Moment;
+use crate::shard::{Requests, Shard, Stop};
 
 /// Slots 12182 and 5061: the third shard's and the first's.
 const FOREIGN: &str = "foo";
@@ -34,7 +36,8 @@ struct Stage {
 
 impl Stage {
     fn new(myself: u8) -> Stage {
-        let node = Node::new(Params::default(), 1).in_cluster(cluster_view(myself), true);
+        let node =
+            Node::new(Params::default(), table::index(), 1).in_cluster(cluster_view(myself), true);
         let cluster = node.cluster.as_ref().expect("a cluster");
         cluster.set_lease(u64::MAX);
         Stage::of(node)
@@ -168,7 +171,7 @@ fn requests_go_to_the_shard_of_their_keys() {
         .shard
         .stats
         .commands
-        .row(table::find(b"get").expect("GET"));
+        .row(table::index().find(b"get").expect("GET"));
     assert_eq!(row.rejected, 2);
 }
 
@@ -503,7 +506,8 @@ fn a_node_of_a_group_takes_no_writes_before_it_has_a_role() {
             replication_group: "g".into(),
             ..Params::default()
         };
-        let mut stage = Stage::of(Node::new(params, 1).in_group(cluster_view(myself), true));
+        let mut stage =
+            Stage::of(Node::new(params, table::index(), 1).in_group(cluster_view(myself), true));
         assert_ne!(stage.run_as(0, &["SET a 1"]), "+OK\r\n");
         assert_eq!(stage.run_as(1, &["DBSIZE"]), ":0\r\n");
     }

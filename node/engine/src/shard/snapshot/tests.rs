@@ -9,12 +9,13 @@ use almandine_storage::{Rng, Thresholds};
 
 use super::*;
 use crate::acl::Login;
+use crate::clients::session::Session;
 use crate::clients::{Client, Identity};
+use crate::commands::table;
 use crate::commands::testing::some_slot;
-use crate::moment::Moment;
 use crate::node::Node;
-use crate::pubsub::Subscriptions;
-use crate::session::Session;
+use crate::others::pubsub::Subscriptions;
+use crate::process::moment::Moment;
 use crate::shard::{Requests, Stop};
 
 /// What can be seen of the keys: a digest, and which there are in which database with which expiry.
@@ -41,8 +42,8 @@ impl Bench {
             ..Params::default()
         };
         let node = match kept {
-            Kept::InOneTable => Node::new(params, seed),
-            Kept::BySlot => Node::new(params, seed).by_slot(some_slot),
+            Kept::InOneTable => Node::new(params, table::index(), seed),
+            Kept::BySlot => Node::new(params, table::index(), seed).by_slot(some_slot),
         };
         let node = Arc::new(node);
         let pubsub = Rc::new(RefCell::new(Subscriptions::default()));

@@ -5,8 +5,9 @@ use std::ffi::c_int;
 use mlua::ffi;
 
 use super::{Settings, settings};
-use crate::exchange::Exchange;
-use crate::raw::{self, State};
+use crate::vm::exchange::Exchange;
+use crate::vm::raw;
+use crate::vm::raw::State;
 
 /// The next thing in a text. Strings lie in the reader's buffer.
 #[derive(Debug, Clone, Copy, PartialEq)]

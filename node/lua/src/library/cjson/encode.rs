@@ -5,8 +5,9 @@ use std::ffi::c_int;
 use mlua::ffi;
 
 use super::{Invalid, Settings, settings};
-use crate::exchange::Exchange;
-use crate::raw::{self, State};
+use crate::vm::exchange::Exchange;
+use crate::vm::raw;
+use crate::vm::raw::State;
 
 /// A buffer that has grown beyond this is given back, bytes.
 const KEPT: usize = 1 << 20;

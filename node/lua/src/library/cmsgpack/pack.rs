@@ -4,8 +4,9 @@ use std::ffi::c_int;
 
 use mlua::ffi;
 
-use crate::exchange::Exchange;
-use crate::raw::{self, State};
+use crate::vm::exchange::Exchange;
+use crate::vm::raw;
+use crate::vm::raw::State;
 
 /// Tables in tables beyond this are written as nil, so that a table that holds itself has an end.
 const DEPTH_MAX: usize = 16;

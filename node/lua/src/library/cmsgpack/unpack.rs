@@ -4,7 +4,8 @@ use std::ffi::c_int;
 
 use mlua::ffi;
 
-use crate::raw::{self, State};
+use crate::vm::raw;
+use crate::vm::raw::State;
 
 /// Why nothing can be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

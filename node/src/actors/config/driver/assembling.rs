@@ -16,15 +16,14 @@ use almandine_cluster::frame::{Body, Frame, Hello};
 use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::Event;
 use almandine_cluster::refusal::Obstacle;
+use almandine_engine::clients::pause::Purpose;
 use almandine_engine::cluster::Cluster;
-use almandine_engine::moment::now_ms;
-use almandine_engine::pause::Purpose;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::LinkState;
 use tracing::{info, warn};
 
 use super::ClusterDriver;
-use crate::actors::failure_detector::messages::WritesPaused;
-use crate::actors::shard::messages::PauseWrites;
+use crate::actors::shard::messages::{PauseWrites, WritesPaused};
 
 /// Ticks for which a node without keys listens who else there is, before it joins another one that has none (200 ms).
 const LISTENS: u32 = 8;

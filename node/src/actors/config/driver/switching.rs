@@ -15,8 +15,9 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Change, Role};
 use almandine_cluster::view::Verdict;
 use almandine_engine::clients::Peer;
-use almandine_engine::moment::now_ms;
-use almandine_engine::orders::{Force, Switch};
+use almandine_engine::cluster::change::Force;
+use almandine_engine::node::orders::Switch;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::{LinkState, ReplicaState};
 use tracing::info;
 

@@ -8,14 +8,34 @@ use almandine_cluster::id::NodeId;
 use almandine_cluster::machine::{Effect, Event, Order};
 use almandine_cluster::topology::{Applied, Change};
 use almandine_cluster::view::Verdict;
-use almandine_engine::orders::{Force, Order as EngineOrder};
+use almandine_engine::cluster::change::Force;
+use almandine_engine::node::orders::Order as EngineOrder;
 
 use super::ClusterDriver;
-use crate::actors::config::messages::{ForceFailover, HandedOver, SendToPeer};
-use crate::actors::failure_detector::messages::{Abort, Depart, Forced, HandOver, Reconfigured};
+use crate::actors::failure_detector::messages::{
+    Abort, Depart, DetectorReport, Forced, HandOver, Reconfigured,
+};
 use crate::actors::shard::messages::{PauseWrites, ResumeWrites};
 
 impl ClusterDriver {
+    /// Does what the failure detector wants.
+    pub(in super::super) fn hear_detector(&mut self, report: DetectorReport) {
+        match report {
+            DetectorReport::SendToPeer { to, message } => {
+                self.say_to(to, Body::Failover(Box::new(message)))
+            }
+            DetectorReport::Propose(change) => self.propose(change),
+            DetectorReport::VerdictsChanged => self.judged(),
+            DetectorReport::HandedOver { client, outcome } => {
+                let outcome = outcome.map(|()| Applied::Done);
+                self.carry_out(vec![Effect::Answer { client, outcome }]);
+            }
+            DetectorReport::ForceFailover { client } => self.fail_over(client, Force::Force),
+            DetectorReport::PauseWrites(pause) => self.pause_writes(pause),
+            DetectorReport::ResumeWrites => self.resume_writes(),
+        }
+    }
+
     pub(super) fn fail_over(&mut self, client: u64, force: Force) {
         if matches!(force, Force::None | Force::IfDown) {
             let is_forced_if_down = force == Force::IfDown;
@@ -67,26 +87,11 @@ impl ClusterDriver {
         self.detector.do_send(order);
     }
 
-    /// The failure detector has an answer for a client.
-    pub(in super::super) fn handed_over(&mut self, HandedOver { client, outcome }: HandedOver) {
-        let outcome = outcome.map(|()| Applied::Done);
-        self.carry_out(vec![Effect::Answer { client, outcome }]);
-    }
-
-    /// The primary can't hand over.
-    pub(in super::super) fn force_failover(&mut self, ForceFailover { client }: ForceFailover) {
-        self.fail_over(client, Force::Force);
-    }
-
     /// The failure detector wants this decided.
     pub(in super::super) fn propose(&mut self, change: Change) {
         let client = self.requests.own();
         let order = Order::Change(change);
         self.handle(Event::Propose { client, order });
-    }
-
-    pub(in super::super) fn say(&mut self, SendToPeer { to, message }: SendToPeer) {
-        self.say_to(to, Body::Failover(Box::new(message)));
     }
 
     /// To a member.

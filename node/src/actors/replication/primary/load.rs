@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::PathBuf;
 
-use almandine_engine::moment::now_ms;
+use almandine_engine::journal::import::RdbImport;
 use almandine_engine::node::Node;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::Obstacle;
-use almandine_engine::shard::loading::import::RdbImport;
 use almandine_storage::rdb::{Item, Reader};
 use almandine_storage::{Databases, Rng};
 use tokio::sync::mpsc;

@@ -16,25 +16,24 @@ mod stream;
 mod suffix;
 
 use std::cell::Cell;
-use std::fmt;
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use actix::{
     Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, MailboxError,
     Message, WrapFuture,
 };
-use almandine_engine::moment::now_ms;
 use almandine_engine::node::Node;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::{Failover, LinkState, Obstacle};
 use tracing::{error, info, warn};
 
 use self::connection::Connection;
 use self::handshake::Answer;
 use self::obstacles::Obstacles;
-use crate::actors::Tree;
 use crate::actors::exit_guard::ExitGuard;
+use crate::actors::failure_detector::DetectorAddress;
 use crate::actors::failure_detector::messages::DataChanged;
 use crate::actors::handshake::Handshakes;
 use crate::actors::pace::Backoff;
@@ -61,7 +60,7 @@ pub(super) struct PrimaryLinkActor {
 /// What the attempts share.
 pub(super) struct Link {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    detector: DetectorAddress,
     shard: Addr<ShardActor>,
     persistence: Addr<PersistenceActor>,
     handshakes: Handshakes,
@@ -154,7 +153,7 @@ impl PrimaryLinkActor {
     /// A link that is made once it is started.
     pub(super) fn new(
         node: Arc<Node>,
-        tree: Arc<Tree>,
+        detector: DetectorAddress,
         shard: Addr<ShardActor>,
         persistence: Addr<PersistenceActor>,
         links: Addr<ReplicationActor>,
@@ -165,7 +164,7 @@ impl PrimaryLinkActor {
             link: Some(Link {
                 changes: node.replication.changes(),
                 node,
-                tree,
+                detector,
                 shard,
                 persistence,
                 handshakes,
@@ -189,7 +188,7 @@ impl Link {
             let was_up = self.up_since.take().map(|since| since.elapsed());
             self.enter(LinkState::Connect);
             if was_up.is_some()
-                && let Some(detector) = self.tree.detector.get()
+                && let Some(detector) = self.detector.get()
             {
                 detector.do_send(DataChanged);
             }

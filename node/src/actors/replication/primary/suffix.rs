@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Arc;
 
 use almandine_engine::journal::{FileCursor, History};
-use almandine_engine::moment::now_ms;
 use almandine_engine::node::Node;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::quarantine::{Outcome, Quarantine, Suffix};
 use tokio::sync::oneshot;
 use tracing::{info, warn};

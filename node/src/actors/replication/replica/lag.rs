@@ -90,7 +90,7 @@ impl Lag {
     fn read_file(&mut self, link: &Link, offset: u64) -> Result<(), LinkError> {
         let journal = &link.node.journal;
         self.behind = journal.let_go(link.replica.id, offset);
-        link.tree.gates.tell();
+        link.gates.tell();
         if self.behind.is_none() {
             return Err(LinkError::TooSlow);
         }

@@ -11,12 +11,11 @@ mod copy;
 mod lag;
 mod stream;
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::{fmt, io};
 
 use actix::{
     Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, Recipient,
@@ -30,12 +29,11 @@ use almandine_engine::stats::bump;
 use tracing::{info, warn};
 
 use self::lag::Lag;
-use super::messages::Attach;
-use crate::actors::Tree;
 use crate::actors::connection::Mail;
-use crate::actors::connection::messages::{Deliver, Kill};
+use crate::actors::connection::messages::{Attach, Deliver, Kill};
+use crate::actors::connection::workers::ConnectionPermit;
 use crate::actors::exit_guard::ExitGuard;
-use crate::actors::listener::ConnectionPermit;
+use crate::actors::gate::Gates;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::SnapshotPart;
 use crate::actors::stream::Stream;
@@ -55,7 +53,7 @@ pub(super) struct ReplicaLinkActor {
 /// What the link works with.
 pub(super) struct Link {
     node: Arc<Node>,
-    tree: Arc<Tree>,
+    gates: Arc<Gates>,
     shard: Addr<ShardActor>,
     replica: Arc<Replica>,
     client: Arc<Client>,
@@ -112,7 +110,7 @@ impl ReplicaLinkActor {
     pub(super) fn open(
         attach: Attach,
         node: Arc<Node>,
-        tree: Arc<Tree>,
+        gates: Arc<Gates>,
         shard: Addr<ShardActor>,
         exit_guard: ExitGuard,
     ) -> io::Result<Addr<Self>> {
@@ -129,7 +127,7 @@ impl ReplicaLinkActor {
             announced.port,
             announced.node,
         ));
-        replica.hear(almandine_engine::moment::now_ms());
+        replica.hear(almandine_engine::process::moment::now_ms());
         node.replication.add(replica.clone());
         let (sender, parts) = copy::channel();
         Ok(ReplicaLinkActor::create(|ctx| {
@@ -141,7 +139,7 @@ impl ReplicaLinkActor {
             ReplicaLinkActor {
                 link: Some(Link {
                     node,
-                    tree,
+                    gates,
                     shard,
                     replica,
                     client,
@@ -192,8 +190,11 @@ impl Link {
                         false => "+CONTINUE\r\n".to_owned(),
                     };
                     self.unsent.extend_from_slice(reply.as_bytes());
-                    self.replica
-                        .acknowledge(offset, None, almandine_engine::moment::now_ms());
+                    self.replica.acknowledge(
+                        offset,
+                        None,
+                        almandine_engine::process::moment::now_ms(),
+                    );
                     self.replica.enter(ReplicaState::Online);
                     return stream::send(self, offset, Lag::new(behind)).await;
                 }
@@ -252,7 +253,7 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         self.node.journal.detach(self.replica.id);
-        self.tree.gates.tell();
+        self.gates.tell();
         self.node.clients.remove(self.client.id);
         self.node.replication.remove(self.replica.id);
     }

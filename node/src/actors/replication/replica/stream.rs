@@ -8,8 +8,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use almandine_catalog::Args;
-use almandine_engine::moment::now_ms;
 use almandine_engine::node::Node;
+use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::Start;
 use almandine_engine::stats::bump;
 use almandine_protocol::{Batch, Limits, Parser, number};
@@ -54,7 +54,7 @@ pub(super) async fn send(
         if outgoing.is_empty() {
             outgoing.clear();
             if lag.fill(link, offset, STEP, &mut outgoing.bytes)? {
-                link.tree.gates.tell();
+                link.gates.tell();
             }
             offset += outgoing.bytes.len() as u64;
             outgoing.stands_since = (!outgoing.is_empty()).then(Instant::now);
@@ -79,7 +79,7 @@ pub(super) async fn send(
                 // It may be this thread that was late.
                 write(link, &mut outgoing)?;
                 if !outgoing.is_empty() && link.node.journal.falls_behind(link.replica.id) {
-                    link.tree.gates.tell();
+                    link.gates.tell();
                 }
             }
             _ = clock.tick() => look_after(link, offset, &mut lag)?,
@@ -182,7 +182,7 @@ pub(super) fn hear(link: &mut Link, parser: &mut Parser) -> Result<bool, LinkErr
     let (node, journal) = (&link.node, &link.node.journal);
     let is_waited_for = acknowledged && journal.awaits_replicas();
     if is_waited_for && node.replication.look_at_confirmed(journal) {
-        link.tree.gates.tell();
+        link.gates.tell();
     }
     Ok(acknowledged)
 }

@@ -20,9 +20,9 @@ use almandine_catalog::params::Params;
 use almandine_catalog::{Fault, Flags, Group, Traits};
 
 use super::saves;
+use crate::clients::session::Session;
 use crate::commands::help::help;
 use crate::commands::{Call, Command, Handler, Outcome, Run};
-use crate::session::Session;
 
 /// A subcommand. They are no entries of the command table: COMMAND does not list them, as in Redis.
 struct Subcommand {

@@ -12,7 +12,7 @@ use almandine_storage::Ttl;
 use tracing::{error, info, warn};
 
 use crate::acl::file;
-use crate::commands::{Call, Outcome};
+use crate::commands::{Call, Outcome, table};
 use crate::journal::Id;
 
 /// The thread of the keyspace sleeps. What is no number is no time, as in Redis.
@@ -100,7 +100,7 @@ pub(super) fn rewrite_all(call: &mut Call<'_>) -> Outcome {
         call.services.latest_params(),
         call.services.accounts().acl(),
     );
-    file::rewrite_configuration(path, &params, &acl, Extent::All)
+    file::rewrite_configuration(path, &params, table::index(), &acl, Extent::All)
         .map_err(|error| failed(&error))?;
     call.reply.ok();
     Ok(())

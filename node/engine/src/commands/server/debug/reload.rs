@@ -10,8 +10,8 @@ use almandine_storage::rdb::{Item, Reader, Usage, Writer};
 use tracing::{error, info};
 
 use crate::commands::{Call, Outcome};
+use crate::journal::import::RdbImport;
 use crate::scripting::functions::Policy;
-use crate::shard::loading::import::RdbImport;
 
 pub(super) fn reload(call: &mut Call<'_>) -> Outcome {
     let (mut saves, mut flushes, mut replaces) = (true, true, false);

@@ -1,0 +1,34 @@
+//! The conditions of EXEC (Valkey 9.2): `IFEQ key value`, `IFNE key value`, `NX key`, `XX key`.
+
+use crate::Args;
+
+/// Whether nothing but whole conditions follows.
+pub fn are_whole(args: Args<'_>) -> bool {
+    let mut i = 1;
+    while let Some((_, width)) = at(args, i) {
+        i += width;
+    }
+    i == args.len()
+}
+
+/// The key of the condition at argument `i`, and how many arguments that has.
+pub fn at(args: Args<'_>, i: usize) -> Option<(&[u8], usize)> {
+    let width = match () {
+        () if args.is(i, "nx") || args.is(i, "xx") => 2,
+        () if args.is(i, "ifeq") || args.is(i, "ifne") => 3,
+        () => return None,
+    };
+    args.get(i + width - 1)?;
+    Some((args.at(i + 1), width))
+}
+
+/// The keys that the conditions of EXEC name, each with its place among the arguments.
+pub fn keys(args: Args<'_>) -> impl Iterator<Item = (usize, &[u8])> {
+    let mut i = 1;
+    std::iter::from_fn(move || {
+        let (key, width) = at(args, i)?;
+        let place = i + 1;
+        i += width;
+        Some((place, key))
+    })
+}

@@ -1,0 +1,39 @@
+//! A table entry without its handlers.
+
+use crate::{Command, Description, Run};
+
+impl<H: Copy> Command<H> {
+    /// The descriptions of its subcommands are never freed.
+    pub(super) fn description(&self) -> Description {
+        let subcommands =
+            || Vec::from_iter(self.subcommands().iter().map(Command::description)).leak();
+        Command {
+            name: self.name,
+            arity: self.arity,
+            flags: self.flags,
+            acl: self.acl,
+            keys: self.keys,
+            key_parser: self.key_parser,
+            databases: self.databases,
+            channels: self.channels,
+            group: self.group,
+            since: self.since,
+            summary: self.summary,
+            complexity: self.complexity,
+            args: self.args,
+            traits: self.traits,
+            secrets: self.secrets,
+            tips: self.tips,
+            deprecated: self.deprecated,
+            notes: self.notes,
+            run: match self.run {
+                Run::Shard(_) => Run::Shard(()),
+                Run::Session(_) => Run::Session(()),
+                Run::Node(_) => Run::Node(()),
+                Run::EveryShard(_) => Run::EveryShard(()),
+                Run::Container(_) => Run::Container(subcommands()),
+                Run::ContainerOr(..) => Run::ContainerOr((), subcommands()),
+            },
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! What requests are refused with before a handler sees them.
+
+use crate::{Args, Command, Fault};
+
+/// Whether `command` takes this many arguments, its name included.
+#[inline]
+pub fn check_arity<H: Copy>(command: &Command<H>, arguments: usize) -> Result<(), Fault> {
+    let wanted = command.arity.unsigned_abs() as usize;
+    let fits = match command.arity < 0 {
+        true => arguments >= wanted,
+        false => arguments == wanted,
+    };
+    if fits {
+        Ok(())
+    } else {
+        Err(command.wrong_arity())
+    }
+}
+
+/// RESP2 cannot tell a message from a reply.
+#[cold]
+pub fn not_for_subscribers(name: &str) -> Fault {
+    Fault::text(format!(
+        "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+    ))
+}
+
+/// How many bytes of the request an error about an unknown name repeats.
+const QUOTED_MAX: usize = 128;
+
+/// The error for a name that nobody has.
+#[cold]
+pub fn unknown_command(args: Args<'_>) -> Fault {
+    let name = quoted(args.get(0).unwrap_or_default(), QUOTED_MAX);
+    if args.len() <= 1 {
+        return Fault::quoting("ERR unknown command '", name, "'");
+    }
+    let mut beginning = Vec::new();
+    for arg in args.from(1) {
+        if beginning.len() >= QUOTED_MAX {
+            break;
+        }
+        let room = QUOTED_MAX - beginning.len();
+        beginning.push(b'\'');
+        beginning.extend_from_slice(quoted(arg, room));
+        beginning.extend_from_slice(b"' ");
+    }
+    let quoted = [name, b"', with args beginning with: ", &beginning].concat();
+    Fault::quoting("ERR unknown command '", &quoted, "")
+}
+
+/// The error for a name that a container does not have.
+#[cold]
+pub fn unknown_subcommand(container: &[u8], name: &[u8]) -> Fault {
+    let container = container.to_ascii_uppercase();
+    let quoted = [quoted(name, QUOTED_MAX), b"'. Try ", &container].concat();
+    Fault::quoting("ERR unknown subcommand '", &quoted, " HELP.")
+}
+
+/// A subcommand with a number of arguments that only its handler can refuse.
+pub fn wrong_subcommand_syntax(args: Args<'_>) -> Fault {
+    let word =
+        |i: usize| String::from_utf8_lossy(quoted(args.get(i).unwrap_or_default(), QUOTED_MAX));
+    Fault::text(format!(
+        "ERR unknown subcommand or wrong number of arguments for '{}'. Try {} HELP.",
+        word(1),
+        word(0).to_ascii_uppercase()
+    ))
+}
+
+/// At most `room` bytes, up to the first NUL: Redis prints these with C's `%.*s`.
+fn quoted(arg: &[u8], room: usize) -> &[u8] {
+    let arg = &arg[..arg.len().min(room)];
+    let end = arg.iter().position(|byte| *byte == 0);
+    &arg[..end.unwrap_or(arg.len())]
+}

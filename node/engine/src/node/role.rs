@@ -1,0 +1,151 @@
+//! The role changes: the node follows another one, leads, or hands its place over. REPLICAOF and FAILOVER do it, and the shard by a
+//! decision of the cluster.
+
+use almandine_catalog::params::Params;
+use almandine_cluster::machine;
+use almandine_cluster::topology::{Change, ExternalPrimary};
+use almandine_protocol::Reply;
+use almandine_storage::{Databases, Rng};
+use tracing::info;
+
+use super::Node;
+use super::orders::{ClusterRequest, NOBODY, Order};
+use crate::clients::pause::{FOR_EVER_MS, PauseScope, Purpose};
+use crate::clients::session::Replies;
+use crate::cluster::change::ClusterChange;
+use crate::journal::{Changes, Id};
+use crate::others::OtherClients;
+use crate::replication::{Failover, Plan};
+use crate::stats::Stats;
+
+/// What a primary says first that has lost its data to a copy that never came.
+const FLUSHALL: &[u8] = b"*1\r\n$8\r\nFLUSHALL\r\n";
+
+/// What a change of the role touches.
+pub(crate) struct RoleChange<'a> {
+    pub(crate) node: &'a Node,
+    pub(crate) dbs: &'a mut Databases,
+    pub(crate) changes: &'a mut Changes,
+    pub(crate) others: &'a mut OtherClients,
+    pub(crate) stats: &'a mut Stats,
+    pub(crate) rng: &'a mut Rng,
+    pub(crate) now_ms: i64,
+}
+
+impl RoleChange<'_> {
+    /// The node is a replica from now on. Clients that wait in a blocking command wait for what only a primary can give them.
+    pub(crate) fn follow(&mut self, host: &str, port: u16) {
+        if !self.node.replication.is_replica() {
+            self.release_blocked();
+        }
+        self.node.replication.follow(host, port, self.now_ms);
+        self.tell(Some((host.to_owned(), port)));
+    }
+
+    /// The node is a primary from now on: a new term of the stream begins.
+    pub(crate) fn lead(&mut self) {
+        if !self.node.replication.lead() {
+            return;
+        }
+        self.node.journal.begin_term(Id::new(self.rng.bits()));
+        let was_emptied = self.node.replication.set_emptied(false);
+        if self.node.journal.is_on() {
+            // What follows in this very batch is ours to journal already.
+            let effects = self.changes.effects.get_or_insert_default();
+            if was_emptied {
+                effects.pass_on(FLUSHALL);
+            }
+        }
+        self.tell(None);
+    }
+
+    /// Writes wait until a replica has everything.
+    pub(crate) fn begin_failover(&mut self, plan: Plan) {
+        info!(?plan, "FAILOVER requested");
+        self.node.replication.set_failover(Failover::Waiting(plan));
+        let pause = &self.node.pause;
+        pause.begin(
+            Purpose::Failover,
+            FOR_EVER_MS,
+            PauseScope::Writers,
+            self.now_ms,
+        );
+    }
+
+    pub(crate) fn hand_over(&mut self, host: String, port: u16) {
+        info!(host, port, "Failover target is synced, failing over");
+        let in_progress = Failover::InProgress(host.clone(), port);
+        self.node.replication.set_failover(in_progress);
+        self.follow(&host, port);
+        self.tell_group(Some(ExternalPrimary { host, port }));
+    }
+
+    /// A server outside of the replication group has taken the place of its primary, or given it back: all nodes must know whose data
+    /// they copy.
+    pub(crate) fn tell_group(&self, outside: Option<ExternalPrimary>) {
+        let cluster = self.node.cluster.as_ref();
+        let Some(cluster) = cluster.filter(|_| self.node.mode().is_in_group()) else {
+            return;
+        };
+        let node = cluster.cluster_view().myself;
+        let change = Change::FollowOutside { node, outside };
+        let request = ClusterRequest {
+            ticket: NOBODY,
+            change: ClusterChange::Orders(vec![machine::Order::Change(change)]),
+        };
+        self.node.orders.give(Order::ChangeCluster(request));
+    }
+
+    pub(crate) fn clear_failover(&mut self) -> Failover {
+        let failover = self.node.replication.set_failover(Failover::None);
+        self.node.pause.end(Purpose::Failover);
+        failover
+    }
+
+    /// It has come to nothing: the node leads, as before.
+    pub(crate) fn abort_failover(&mut self, reason: &str) {
+        let failover = self.clear_failover();
+        let state = failover.name();
+        info!(state, reason, "Failover aborted");
+        if let Failover::InProgress(..) = failover {
+            self.lead();
+            self.tell_group(None);
+        }
+    }
+
+    /// CONFIG GET and CONFIG REWRITE know of it, the files do, and the links follow.
+    fn tell(&mut self, replicaof: Option<(String, u16)>) {
+        self.node.call_writer();
+        // In a cluster it is no parameter: the cluster says it again at the next start.
+        if self.node.cluster.is_none() {
+            self.node.publish(Params {
+                replicaof,
+                ..Params::clone(&self.node.params())
+            });
+        }
+        self.node.orders.give(Order::RoleChanged);
+    }
+
+    fn release_blocked(&mut self) {
+        const REASON: &[u8] = b"UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
+        for client in self.others.blocked.who_wait_for_data() {
+            let Some(waiter) = self.others.blocked.remove(client) else {
+                continue;
+            };
+            waiter.stop_waiting(self.dbs);
+            let mut answer = Vec::new();
+            // In a group the connection just ends, as if the primary had died: every client goes on after that, but Celery's workers
+            // end for an error.
+            if matches!(waiter.session.replies, Replies::On) && !self.node.mode().is_in_group() {
+                Reply::new(&mut answer, waiter.session.version).error(REASON);
+            }
+            waiter.count(self.stats, answer.len(), Some("UNBLOCKED"), self.now_ms);
+            self.others
+                .outgoing
+                .send_off(&waiter.session.client, answer);
+        }
+        self.node
+            .replication
+            .set_waiting(self.others.blocked.acknowledgement_count());
+    }
+}

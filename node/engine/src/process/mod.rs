@@ -1,0 +1,5 @@
+//! What the process has of the machine: time, memory, file descriptors.
+
+pub mod memory;
+pub mod moment;
+pub mod open_files;

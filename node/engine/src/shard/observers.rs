@@ -1,0 +1,69 @@
+//! Who else learns of a command that has run: monitors, and the tracking of what its client reads.
+
+use std::fmt::Write;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use almandine_catalog::params::conf;
+use almandine_catalog::{Flags, Traits, keys};
+
+use crate::commands::Call;
+use crate::stats::commandlog;
+
+/// Who has sent a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Client,
+    Script,
+}
+
+/// Shows a command that has run. Those of administrators are not shown, nor are passwords.
+#[cold]
+pub(super) fn show(call: &mut Call<'_>, source: Source) {
+    if call.command.flags.contains(Flags::ADMIN) {
+        return;
+    }
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    let client = &call.session.client;
+    let (prefix, peer) = match client.is_unix() {
+        true => ("unix:", client.peer.trim_end_matches(":0")),
+        false => ("", client.peer.as_str()),
+    };
+    let mut head = String::new();
+    let (seconds, micros, db) = (since.as_secs(), since.subsec_micros(), call.session.db);
+    // Writing to a String cannot fail.
+    let _ = match source {
+        Source::Client => write!(head, "+{seconds}.{micros:06} [{db} {prefix}{peer}]"),
+        Source::Script => write!(head, "+{seconds}.{micros:06} [{db} lua]"),
+    };
+    let mut line = head.into_bytes();
+    for word in commandlog::without_secrets(call.command, call.args) {
+        line.push(b' ');
+        conf::quote(&mut line, word);
+    }
+    line.extend_from_slice(b"\r\n");
+    let monitors: Vec<_> = call.others.outgoing.monitors.clients().cloned().collect();
+    for monitor in monitors {
+        call.others.outgoing.push(&monitor, &line);
+    }
+}
+
+/// After a command: what it has read is remembered if its client tracks that.
+#[cold]
+pub(super) fn note_reads(call: &mut Call<'_>) {
+    let (client, command) = (call.session.id(), call.command);
+    if command.flags.contains(Flags::READONLY) && call.session.tracking.remembers() {
+        let (args, tracking) = (call.args, &mut call.others.tracking);
+        // A request whose keys cannot be told was refused by its handler.
+        let _ = keys::each(command, args, |key| {
+            if let Some(key) = args.get(key.at) {
+                tracking.remember(client, key);
+            }
+        });
+    }
+    let is_queueing = call.in_exec || call.session.transaction.is_some();
+    if !is_queueing && !command.traits.contains(Traits::KEEPS_CACHING) {
+        call.session.tracking.forget_caching();
+    }
+}

@@ -1,0 +1,177 @@
+//! What a script returns becomes the client's reply.
+
+use std::ffi::c_int;
+
+use almandine_protocol::{Reply, Version};
+use mlua::ffi;
+
+use super::raw;
+use super::raw::State;
+
+/// Writes the value on top of the stack and takes it away.
+///
+/// # Safety
+/// There is a value on top of the stack.
+pub(crate) unsafe fn write(state: State, reply: &mut Reply<'_>, script_version: Version) {
+    // SAFETY: nothing here raises an error: there is room, and keys come from Lua itself.
+    unsafe {
+        if ffi::lua_checkstack(state, 4) == 0 {
+            reply.error(b"ERR reached lua stack limit");
+            ffi::lua_pop(state, 1);
+            return;
+        }
+        match ffi::lua_type(state, -1) {
+            ffi::LUA_TSTRING => reply.bulk(raw::string(state, -1).unwrap_or_default()),
+            ffi::LUA_TNUMBER => reply.integer(raw::to_integer(ffi::lua_tonumber(state, -1))),
+            ffi::LUA_TBOOLEAN => match (ffi::lua_toboolean(state, -1) != 0, script_version) {
+                (yes, Version::Resp3) => reply.boolean(yes),
+                (true, Version::Resp2) => reply.integer(1),
+                (false, Version::Resp2) => reply.null(),
+            },
+            ffi::LUA_TTABLE => write_table(state, reply, script_version),
+            _ => reply.null(),
+        }
+        ffi::lua_pop(state, 1);
+    }
+}
+
+/// What a table stands for that has a field of this name and type; the first that fits counts.
+const FORMS: [(&[u8], c_int, Form); 7] = [
+    (b"err", ffi::LUA_TSTRING, Form::Error),
+    (b"ok", ffi::LUA_TSTRING, Form::Status),
+    (b"double", ffi::LUA_TNUMBER, Form::Double),
+    (b"big_number", ffi::LUA_TSTRING, Form::BigNumber),
+    (b"verbatim_string", ffi::LUA_TTABLE, Form::Verbatim),
+    (b"map", ffi::LUA_TTABLE, Form::Map),
+    (b"set", ffi::LUA_TTABLE, Form::Set),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Error,
+    Status,
+    Double,
+    BigNumber,
+    Verbatim,
+    Map,
+    Set,
+}
+
+unsafe fn write_table(state: State, reply: &mut Reply<'_>, script_version: Version) {
+    // SAFETY: whatever a field pushes is popped again.
+    unsafe {
+        for (name, kind, form) in FORMS {
+            let is_written =
+                raw::get(state, -1, name) == kind && write_form(state, reply, script_version, form);
+            ffi::lua_pop(state, 1);
+            if is_written {
+                return;
+            }
+        }
+        write_array(state, reply, script_version);
+    }
+}
+
+/// Writes the field on top of the stack, and leaves it there; false if it does not stand for this after all.
+unsafe fn write_form(
+    state: State,
+    reply: &mut Reply<'_>,
+    script_version: Version,
+    form: Form,
+) -> bool {
+    // SAFETY: the type was looked at.
+    unsafe {
+        let text = raw::string(state, -1).unwrap_or_default();
+        match form {
+            Form::Error => reply.error(without_line_ends(until_zero(text))),
+            Form::Status => reply.simple(&one_line(until_zero(text))),
+            Form::Double => reply.double(ffi::lua_tonumber(state, -1)),
+            Form::BigNumber => reply.big_number(&one_line(text)),
+            Form::Verbatim => return write_verbatim(state, reply),
+            Form::Map => write_pairs(state, reply, script_version, true),
+            Form::Set => write_pairs(state, reply, script_version, false),
+        }
+        true
+    }
+}
+
+/// Errors and simple strings end where a text of C does.
+fn until_zero(text: &[u8]) -> &[u8] {
+    let end = text.iter().position(|byte| *byte == 0);
+    &text[..end.unwrap_or(text.len())]
+}
+
+/// Redis cuts them off the end of every error.
+fn without_line_ends(text: &[u8]) -> &[u8] {
+    let last = text.iter().rposition(|byte| !b"\r\n".contains(byte));
+    &text[..last.map_or(0, |last| last + 1)]
+}
+
+fn one_line(text: &[u8]) -> Vec<u8> {
+    let blank = |byte: &u8| {
+        if matches!(byte, b'\r' | b'\n') {
+            b' '
+        } else {
+            *byte
+        }
+    };
+    text.iter().map(blank).collect()
+}
+
+/// `{format = 'txt', string = 'text'}`
+unsafe fn write_verbatim(state: State, reply: &mut Reply<'_>) -> bool {
+    // SAFETY: both fields stay on the stack while they are read.
+    unsafe {
+        raw::get(state, -1, b"format");
+        raw::get(state, -2, b"string");
+        let both = raw::string(state, -2).zip(raw::string(state, -1));
+        if let Some((format, text)) = both {
+            let mut name = [b' '; 3];
+            let length = format.len().min(3);
+            name[..length].copy_from_slice(&format[..length]);
+            reply.verbatim(&name, text);
+        }
+        ffi::lua_pop(state, 2);
+        both.is_some()
+    }
+}
+
+/// The pairs of the table on top, or only its keys.
+unsafe fn write_pairs(state: State, reply: &mut Reply<'_>, script_version: Version, is_map: bool) {
+    // SAFETY: `lua_next` gets the key that it has given.
+    unsafe {
+        let (place, mut count) = (reply.reserve(), 0);
+        ffi::lua_pushnil(state);
+        while ffi::lua_next(state, -2) != 0 {
+            ffi::lua_pushvalue(state, -2);
+            write(state, reply, script_version);
+            match is_map {
+                true => write(state, reply, script_version),
+                false => ffi::lua_pop(state, 1),
+            }
+            count += 1;
+        }
+        match is_map {
+            true => reply.fill_map(place, count),
+            false => reply.fill_set(place, count),
+        }
+    }
+}
+
+unsafe fn write_array(state: State, reply: &mut Reply<'_>, script_version: Version) {
+    // SAFETY: each element is popped by `write`.
+    unsafe {
+        let place = reply.reserve();
+        let mut count: c_int = 0;
+        loop {
+            ffi::lua_rawgeti_(state, -1, count + 1);
+            if ffi::lua_type(state, -1) == ffi::LUA_TNIL {
+                ffi::lua_pop(state, 1);
+                break;
+            }
+            write(state, reply, script_version);
+            count += 1;
+        }
+        reply.fill_array(place, count as usize);
+    }
+}

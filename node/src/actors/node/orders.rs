@@ -1,0 +1,83 @@
+//! How the engine's orders reach the actors, from any thread.
+
+use std::sync::OnceLock;
+use std::thread;
+
+use actix::Addr;
+use almandine_engine::node::orders::Order;
+use tracing::warn;
+
+use super::NodeActor;
+use super::messages::End;
+use crate::actors::config::ConfigActor;
+use crate::actors::config::messages::{Broadcast, ChangeCluster, ParametersChanged, SwitchPrimary};
+use crate::actors::handshake::Handshakes;
+use crate::actors::persistence::PersistenceActor;
+use crate::actors::persistence::messages::{CarryOut, WritePending};
+use crate::actors::replication::ReplicationActor;
+use crate::actors::replication::messages::{
+    AskForAcknowledgements, FailOver, MoveKeys, RoleChanged,
+};
+use crate::actors::sentinel::SentinelActor;
+use crate::actors::sentinel::messages::LookAtGroup;
+use crate::actors::shard::ShardActor;
+use crate::actors::shard::messages::Flushed;
+
+/// See the module. `NodeActor` fills it while it starts the others; each entry is set once.
+#[derive(Debug, Default)]
+pub(super) struct Addresses {
+    /// The root.
+    pub(super) root: OnceLock<Addr<NodeActor>>,
+    /// The parameters, and the node's part in its cluster.
+    pub(super) config: OnceLock<Addr<ConfigActor>>,
+    /// The files.
+    pub(super) persistence: OnceLock<Addr<PersistenceActor>>,
+    /// The first shard, once it has read its files.
+    pub(super) shard: OnceLock<Addr<ShardActor>>,
+    /// The handshakes of TLS.
+    pub(super) handshakes: OnceLock<Handshakes>,
+    /// The links to replicas and to the primary.
+    pub(super) replication: OnceLock<Addr<ReplicationActor>>,
+    /// The port for clients of Sentinel, if the node has one.
+    pub(super) sentinel: OnceLock<Addr<SentinelActor>>,
+}
+
+impl Addresses {
+    /// Tells whoever is to carry an order out; false = there is nobody yet.
+    pub(super) fn carry_out(&self, order: Order) -> bool {
+        match order {
+            Order::WriteJournal => tell(&self.persistence, |to| to.do_send(WritePending)),
+            Order::Files(order) => tell(&self.persistence, |to| to.do_send(CarryOut(order))),
+            Order::AnswerFlush { client } => tell(&self.shard, |to| to.do_send(Flushed { client })),
+            Order::Free(garbage) => {
+                let thread = thread::Builder::new().name("lazyfree".into());
+                let begun = thread.spawn(move || garbage.drop_all());
+                if let Err(error) = &begun {
+                    warn!(%error, "no thread for lazy freeing");
+                }
+                begun.is_ok()
+            }
+            Order::ParametersChanged(names) => {
+                tell(&self.config, |to| to.do_send(ParametersChanged(names)))
+            }
+            Order::ReloadCertificates => self.handshakes.get().is_some_and(Handshakes::reload),
+            Order::ChangeCluster(request) => {
+                tell(&self.config, |to| to.do_send(ChangeCluster(request)))
+            }
+            Order::Broadcast(publish) => tell(&self.config, |to| to.do_send(Broadcast(publish))),
+            Order::RoleChanged => tell(&self.replication, |to| to.do_send(RoleChanged)),
+            Order::AskForAcknowledgements => {
+                tell(&self.replication, |to| to.do_send(AskForAcknowledgements))
+            }
+            Order::Switch(switch) => tell(&self.config, |to| to.do_send(SwitchPrimary(switch))),
+            Order::FailOver => tell(&self.replication, |to| to.do_send(FailOver)),
+            Order::LookAtGroup => tell(&self.sentinel, |to| to.do_send(LookAtGroup)),
+            Order::Migrate(order) => tell(&self.replication, |to| to.do_send(MoveKeys(order))),
+            Order::Shutdown(order) => tell(&self.root, |to| to.do_send(End(order))),
+        }
+    }
+}
+
+fn tell<A>(to: &OnceLock<A>, send: impl FnOnce(&A)) -> bool {
+    to.get().map(send).is_some()
+}

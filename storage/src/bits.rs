@@ -1,7 +1,11 @@
-//! Counting the bits of a string.
+//! Counting the bits of a string, and combining strings.
+
+mod combine;
 
 use multiversion::multiversion;
 use multiversion::target::match_target;
+
+pub use self::combine::{Operation, combine};
 
 /// Bytes of a cache line. Loads across two cost a third more.
 const LINE: usize = 64;

@@ -312,3 +312,45 @@ fn a_pattern_of_a_megabyte_is_read_once_however_many_names_there_are() {
         }
     }
 }
+
+#[test]
+fn expressions_and_polygons_of_a_megabyte_are_answered_in_time() {
+    let node = TestNode::start();
+    let mut client = connect(&node);
+    ask(&mut client, &["ARSET", "array", "0", "element"]);
+    ask(&mut client, &["GEOADD", "places", "10.5", "50.5", "middle"]);
+    let element = [
+        "VADD",
+        "v",
+        "VALUES",
+        "1",
+        "1",
+        "e",
+        "SETATTR",
+        r#"{"a":1}"#,
+    ];
+    ask(&mut client, &element);
+    let mut timed = |request: &[&str]| {
+        let begun = Instant::now();
+        let reply = client.call(request).expect("an answer");
+        assert!(begun.elapsed() < WAIT_MAX, "{} takes long", request[0]);
+        reply
+    };
+    let is_one = |reply: &Value| matches!(reply, Value::Array(found) if found.len() == 1);
+    let nested = format!("{}1{}", "(".repeat(1 << 19), ")".repeat(1 << 19));
+    for filter in [nested, format!("{}1", ".a+".repeat(350_000))] {
+        let reply = timed(&["VSIM", "v", "VALUES", "1", "1", "FILTER", &filter]);
+        assert!(is_one(&reply), "{reply:?}");
+    }
+    let reply = timed(&["ARGREP", "array", "-", "+", "RE", &"(a*)".repeat(1 << 18)]);
+    assert!(matches!(reply, Value::Error(_)), "{reply:?}");
+    let circle = (0..50_000).flat_map(|corner| {
+        let (sin, cos) = (f64::from(corner) * std::f64::consts::TAU / 50_000.0).sin_cos();
+        [10.5 + 0.4 * cos, 50.5 + 0.4 * sin].map(|degrees| format!("{degrees:.7}"))
+    });
+    let circle: Vec<String> = circle.collect();
+    let mut search = vec!["GEOSEARCH", "places", "BYPOLYGON", "50000"];
+    search.extend(circle.iter().map(String::as_str));
+    let reply = timed(&search);
+    assert!(is_one(&reply), "{reply:?}");
+}

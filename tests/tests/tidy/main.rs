@@ -136,10 +136,14 @@ const DEPENDENCIES: &[Dependency] = &[
         ],
     ),
     dependency("mlua", &["node/lua/src/"]),
-    // Adds up products and counts bits by the instructions that the processor has.
+    // Adds up products, counts and combines bits by the instructions that the processor has.
     dependency(
         "multiversion",
-        &["storage/src/vector/kernels.rs", "storage/src/bits.rs"],
+        &[
+            "storage/src/vector/kernels.rs",
+            "storage/src/bits.rs",
+            "storage/src/bits/",
+        ],
     ),
     dependency("num_bigint", &["protocol/src/number/"]),
     dependency("pkcs8", &["node/tls/src/files.rs"]),

@@ -4,8 +4,9 @@
 use std::borrow::Cow;
 
 use almandine_storage::Rng;
+use almandine_storage::bits::{Operation, combine};
 
-use super::combine::{OPERATIONS, Operation, combine};
+use super::combine::OPERATIONS;
 use super::count::ones_within;
 use super::integer::{Integer, Overflow};
 use super::position::first_within;
@@ -96,7 +97,11 @@ fn bits_of_a_range_are_counted_and_found() {
 fn strings_are_combined_bit_by_bit() {
     for seed in 0..400 {
         let mut rng = Rng::new(seed);
-        let most = [20, 5000, 10_000][rng.below(3)];
+        // Now and then they are longer than a block.
+        let most = match seed % 40 {
+            0 => 150_000,
+            _ => [20, 5000][rng.below(2)],
+        };
         let sources: Vec<Cow<'_, [u8]>> = (0..1 + rng.below(4))
             .map(|_| bytes(&mut rng, most).into())
             .collect();

@@ -209,7 +209,8 @@ impl<'f> Tokens<'f> {
             return Some(Token::Value(Value::Null));
         }
         let fitting = OPERATORS.iter();
-        let fitting = fitting.filter(|(name, _, _)| run.starts_with(name));
+        let fitting =
+            fitting.filter(|(name, _, _)| name.first() == run.first() && run.starts_with(name));
         match fitting.max_by_key(|(name, _, _)| name.len()) {
             Some((name, operator, _)) => {
                 self.at += name.len();

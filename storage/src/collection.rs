@@ -11,15 +11,18 @@ mod set;
 mod vector;
 mod zset;
 
+use std::borrow::Cow;
+
 pub(crate) use hash::Pairs;
 
 use crate::Spread;
 use crate::aof::Words;
 use crate::db::Position;
+use crate::rdb::decoder::Read;
 use crate::rdb::input::Input;
 use crate::rdb::parts::PartWriter;
 use crate::rdb::version::Version;
-use crate::rdb::{self, decoder::Read};
+use crate::rdb::{self};
 
 /// Hands the list to a macro: name of the type, what TYPE says, and the look-ups to read, to change and to make one.
 macro_rules! with_collections {
@@ -60,7 +63,7 @@ pub(crate) trait Collection {
     }
 
     /// The listpack that holds all of it, if one does.
-    fn listpack(&self) -> Option<&[u8]> {
+    fn listpack(&self) -> Option<Cow<'_, [u8]>> {
         None
     }
 
@@ -83,7 +86,7 @@ pub(crate) trait Collection {
     }
 
     /// The one string that it is in an RDB file, or else the number that comes first: how many pieces follow, or whose they are.
-    fn whole(&self) -> Result<&[u8], usize>;
+    fn whole(&self) -> Result<Cow<'_, [u8]>, usize>;
 
     /// Writes more pieces; true after the last one. Never called where it is one string.
     fn write(&self, part_writer: &mut PartWriter<'_>) -> bool;

@@ -13,36 +13,41 @@ mod triples;
 
 use std::collections::HashSet;
 
+pub use timed::Entry as TimedEntry;
+use timed::Timed;
+pub(crate) use triples::Triples;
+
 use crate::packed::{Form, FormMut, Packed};
 use crate::set::choose;
 use crate::{Listpack, Pair, Rng, Spread, StrRef, Table, Thresholds, listpack, table};
-
-pub use timed::Entry as TimedEntry;
-use timed::Timed;
 
 /// Picking single fields of a table beats walking through it as long as fewer than one in this many are wanted.
 const SPARSE: usize = 3;
 
 /// A map from byte strings to byte strings.
 #[derive(Debug, Clone)]
-pub struct Hash(Packed<Large>);
+pub struct Hash(Packed<Timed, Packed<Table<Pair>>>);
 
-/// What is more than a listpack of fields and values.
-#[derive(Debug, Clone)]
-enum Large {
-    Table(Table<Pair>),
-    Timed(Timed),
+/// Which form a hash has, to be read.
+enum Shape<'a> {
+    Pack(&'a Listpack),
+    Table(&'a Table<Pair>),
+    Timed(&'a Timed),
 }
 
-/// Hashes without times pay nothing for those that have some.
-const _: () = assert!(size_of::<Large>() == size_of::<Table<Pair>>());
+/// The same, to be changed.
+enum ShapeMut<'a> {
+    Pack(&'a mut Listpack),
+    Table(&'a mut Table<Pair>),
+    Timed(&'a mut Timed),
+}
 
 /// A field and its value.
 pub type Entry<'a> = (StrRef<'a>, StrRef<'a>);
 
 impl Default for Hash {
     fn default() -> Self {
-        Hash(Packed::pack(Listpack::new()))
+        Hash(Packed::pack(Packed::pack(Listpack::new())))
     }
 }
 
@@ -55,7 +60,7 @@ impl Hash {
             return None;
         }
         let longest = pack.iter().map(StrRef::len).max().unwrap_or(0);
-        let mut hash = Hash(Packed::pack(pack));
+        let mut hash = Hash(Packed::pack(Packed::pack(pack)));
         hash.expect(len / 2, longest, limits, rng);
         Some(hash)
     }
@@ -63,59 +68,59 @@ impl Hash {
     /// Number of fields, those included whose time is up and that were not taken out yet.
     #[inline]
     pub fn len(&self) -> usize {
-        match self.0.get() {
-            Form::Pack(pack) => pack.len() / 2,
-            Form::Large(Large::Table(table)) => table.len(),
-            Form::Large(Large::Timed(timed)) => timed.len(),
+        match self.shape() {
+            Shape::Pack(pack) => pack.len() / 2,
+            Shape::Table(table) => table.len(),
+            Shape::Timed(timed) => timed.len(),
         }
     }
 
     /// Whether nothing is left, so that the key must go.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        match self.0.get() {
-            Form::Pack(pack) => pack.is_empty(),
-            Form::Large(Large::Table(table)) => table.is_empty(),
-            Form::Large(Large::Timed(timed)) => timed.len() == 0,
+        match self.shape() {
+            Shape::Pack(pack) => pack.is_empty(),
+            Shape::Table(table) => table.is_empty(),
+            Shape::Timed(timed) => timed.len() == 0,
         }
     }
 
     /// What OBJECT ENCODING calls the form.
     pub fn encoding(&self) -> &'static str {
-        match self.0.get() {
-            Form::Pack(_) => "listpack",
-            Form::Large(Large::Table(_)) => "hashtable",
-            Form::Large(Large::Timed(timed)) => timed.encoding(),
+        match self.shape() {
+            Shape::Pack(_) => "listpack",
+            Shape::Table(_) => "hashtable",
+            Shape::Timed(timed) => timed.encoding(),
         }
     }
 
     /// Fields and values in Redis's format, if it holds them so.
     pub fn packed(&self) -> Option<&[u8]> {
-        match self.0.get() {
-            Form::Pack(pack) => Some(pack.as_bytes()),
-            Form::Large(_) => None,
+        match self.shape() {
+            Shape::Pack(pack) => Some(pack.as_bytes()),
+            Shape::Table(_) | Shape::Timed(_) => None,
         }
     }
 
     /// How the fields are spread over the buckets of a table; none while they are packed.
     pub fn spread(&self, counted: bool) -> Option<Spread> {
-        match self.0.get() {
-            Form::Large(Large::Table(table)) => Some(table.spread(counted)),
-            Form::Large(Large::Timed(timed)) => timed.spread(counted),
-            Form::Pack(_) => None,
+        match self.shape() {
+            Shape::Table(table) => Some(table.spread(counted)),
+            Shape::Timed(timed) => timed.spread(counted),
+            Shape::Pack(_) => None,
         }
     }
 
     /// Bytes on the heap; fields of a table are counted by a sample of at most `samples` (0 = all).
     pub fn memory(&self, samples: usize) -> usize {
-        match self.0.get() {
-            Form::Pack(pack) => pack.memory(),
-            Form::Large(Large::Table(table)) => {
-                size_of::<Large>() + table.memory() + pairs_memory(table, samples)
+        match self.shape() {
+            Shape::Pack(pack) => pack.memory(),
+            Shape::Table(table) => {
+                size_of_val(table) + table.memory() + pairs_memory(table, samples)
             }
-            Form::Large(Large::Timed(timed)) => {
+            Shape::Timed(timed) => {
                 let pairs = timed.table().map(|table| pairs_memory(table, samples));
-                size_of::<Large>() + timed.memory() + pairs.unwrap_or(0)
+                size_of_val(timed) + timed.memory() + pairs.unwrap_or(0)
             }
         }
     }
@@ -126,9 +131,9 @@ impl Hash {
     pub fn expect(&mut self, count: usize, longest: usize, limits: &Thresholds, rng: &mut Rng) {
         let fits =
             count <= limits.hash_max_listpack_entries && longest <= limits.hash_max_listpack_value;
-        match self.0.get_mut() {
-            FormMut::Pack(_) if !fits => self.become_table(rng),
-            FormMut::Large(Large::Timed(timed)) => timed.expect(fits, rng),
+        match self.shape_mut() {
+            ShapeMut::Pack(_) if !fits => self.become_table(rng),
+            ShapeMut::Timed(timed) => timed.expect(fits, rng),
             _ => {}
         }
     }
@@ -136,33 +141,31 @@ impl Hash {
     /// The value of a field.
     #[inline]
     pub fn get(&self, field: &[u8]) -> Option<StrRef<'_>> {
-        match self.0.get() {
-            Form::Pack(pack) => {
+        match self.shape() {
+            Shape::Pack(pack) => {
                 let value = pack.next(pack.find(field, 2)?)?;
                 Some(pack.get(value))
             }
-            Form::Large(Large::Table(table)) => {
-                table.get(field).map(|pair| StrRef::Bytes(pair.value()))
-            }
-            Form::Large(Large::Timed(timed)) => timed.get(field).map(|(_, value, _)| value),
+            Shape::Table(table) => table.get(field).map(|pair| StrRef::Bytes(pair.value())),
+            Shape::Timed(timed) => timed.get(field).map(|(_, value, _)| value),
         }
     }
 
     /// Whether there is such a field.
     #[inline]
     pub fn contains(&self, field: &[u8]) -> bool {
-        match self.0.get() {
-            Form::Pack(pack) => pack.find(field, 2).is_some(),
-            Form::Large(Large::Table(table)) => table.get(field).is_some(),
-            Form::Large(Large::Timed(timed)) => timed.get(field).is_some(),
+        match self.shape() {
+            Shape::Pack(pack) => pack.find(field, 2).is_some(),
+            Shape::Table(table) => table.get(field).is_some(),
+            Shape::Timed(timed) => timed.get(field).is_some(),
         }
     }
 
     /// Sets a field, which has no time to live then; true if it is new.
     pub fn set(&mut self, field: &[u8], value: &[u8], limits: &Thresholds, rng: &mut Rng) -> bool {
         self.expect(0, field.len().max(value.len()), limits, rng);
-        match self.0.get_mut() {
-            FormMut::Pack(pack) => {
+        match self.shape_mut() {
+            ShapeMut::Pack(pack) => {
                 if let Some(at) = pack.find(field, 2).and_then(|at| pack.next(at)) {
                     pack.replace(at, value);
                     return false;
@@ -173,8 +176,8 @@ impl Hash {
                 }
                 true
             }
-            FormMut::Large(Large::Timed(timed)) => timed.set(field, value, limits, rng),
-            FormMut::Large(Large::Table(table)) => {
+            ShapeMut::Timed(timed) => timed.set(field, value, limits, rng),
+            ShapeMut::Table(table) => {
                 let hash = table.hash(field);
                 if let Some(pair) = table.get_mut_hashed(hash, field) {
                     pair.set_value(value);
@@ -188,37 +191,37 @@ impl Hash {
 
     /// Takes a field out; false if it was not there.
     pub fn remove(&mut self, field: &[u8]) -> bool {
-        match self.0.get_mut() {
-            FormMut::Pack(pack) => pack
+        match self.shape_mut() {
+            ShapeMut::Pack(pack) => pack
                 .find(field, 2)
                 .is_some_and(|at| pack.remove(at, 2) == 2),
-            FormMut::Large(Large::Table(table)) => table.remove(field).is_some(),
-            FormMut::Large(Large::Timed(timed)) => timed.remove(field),
+            ShapeMut::Table(table) => table.remove(field).is_some(),
+            ShapeMut::Timed(timed) => timed.remove(field),
         }
     }
 
     /// All fields with their values.
     pub fn iter(&self) -> Iter<'_> {
-        match self.0.get() {
-            Form::Pack(pack) => Iter::Pack(pack.iter()),
-            Form::Large(Large::Table(table)) => Iter::Table(table.iter()),
-            Form::Large(Large::Timed(timed)) => Iter::Timed(timed.clock(), timed.iter()),
+        match self.shape() {
+            Shape::Pack(pack) => Iter::Pack(pack.iter()),
+            Shape::Table(table) => Iter::Table(table.iter()),
+            Shape::Timed(timed) => Iter::Timed(timed.clock(), timed.iter()),
         }
     }
 
     /// Visits some fields and returns the next cursor, 0 at the end; a packed form is visited in one go. A field that is
     /// there from the first call (cursor 0) to the last is visited, unless the hash leaves its packed form before.
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(StrRef<'_>, StrRef<'_>)) -> u64 {
-        match self.0.get() {
-            Form::Large(Large::Table(table)) => table.scan(cursor, &mut |pair| {
+        match self.shape() {
+            Shape::Table(table) => table.scan(cursor, &mut |pair| {
                 visit(StrRef::Bytes(pair.key()), StrRef::Bytes(pair.value()));
             }),
-            Form::Large(Large::Timed(timed)) => timed.scan(cursor, &mut |entry| {
+            Shape::Timed(timed) => timed.scan(cursor, &mut |entry| {
                 if !timed.is_over(&entry) {
                     visit(entry.0, entry.1);
                 }
             }),
-            Form::Pack(_) => {
+            Shape::Pack(_) => {
                 self.iter().for_each(|(field, value)| visit(field, value));
                 0
             }
@@ -227,14 +230,14 @@ impl Hash {
 
     /// A field chosen with equal chances.
     pub fn random(&self, rng: &mut Rng) -> Option<Entry<'_>> {
-        match self.0.get() {
-            Form::Pack(pack) if pack.is_empty() => None,
-            Form::Pack(pack) => {
+        match self.shape() {
+            Shape::Pack(pack) if pack.is_empty() => None,
+            Shape::Pack(pack) => {
                 let field = pack.seek(rng.below(pack.len() / 2) * 2)?;
                 Some((pack.get(field), pack.get(pack.next(field)?)))
             }
-            Form::Large(Large::Table(table)) => table.random(rng).map(entry),
-            Form::Large(Large::Timed(timed)) => match (timed.table(), timed.due()) {
+            Shape::Table(table) => table.random(rng).map(entry),
+            Shape::Timed(timed) => match (timed.table(), timed.due()) {
                 (_, due) if due == timed.len() => None,
                 (Some(table), 0) => {
                     let field = table.random(rng)?.key();
@@ -247,10 +250,10 @@ impl Hash {
 
     /// Visits `count` different fields (or all if there are fewer), every such choice having the same chance.
     pub fn sample<'a>(&'a self, count: usize, rng: &mut Rng, visit: &mut dyn FnMut(Entry<'a>)) {
-        let (table, due) = match self.0.get() {
-            Form::Pack(_) => (None, 0),
-            Form::Large(Large::Table(table)) => (Some(table), 0),
-            Form::Large(Large::Timed(timed)) => (timed.table(), timed.due()),
+        let (table, due) = match self.shape() {
+            Shape::Pack(_) => (None, 0),
+            Shape::Table(table) => (Some(table), 0),
+            Shape::Timed(timed) => (timed.table(), timed.due()),
         };
         if table.is_none() || due > 0 || count > self.len() / SPARSE {
             let living = self.len() - due;
@@ -271,6 +274,28 @@ impl Hash {
         }
     }
 
+    #[inline]
+    fn shape(&self) -> Shape<'_> {
+        match self.0.get() {
+            Form::Large(timed) => Shape::Timed(timed),
+            Form::Pack(plain) => match plain.get() {
+                Form::Pack(pack) => Shape::Pack(pack),
+                Form::Large(table) => Shape::Table(table),
+            },
+        }
+    }
+
+    #[inline]
+    fn shape_mut(&mut self) -> ShapeMut<'_> {
+        match self.0.get_mut() {
+            FormMut::Large(timed) => ShapeMut::Timed(timed),
+            FormMut::Pack(plain) => match plain.get_mut() {
+                FormMut::Pack(pack) => ShapeMut::Pack(pack),
+                FormMut::Large(table) => ShapeMut::Table(table),
+            },
+        }
+    }
+
     fn become_table(&mut self, rng: &mut Rng) {
         let mut table = Table::new(rng.bits());
         let (mut digits, mut more_digits) = (itoa::Buffer::new(), itoa::Buffer::new());
@@ -278,7 +303,7 @@ impl Hash {
             let pair = Pair::new(field.bytes(&mut digits), value.bytes(&mut more_digits));
             table.insert_new(table.hash(pair.key()), pair);
         }
-        self.0 = Packed::large(Large::Table(table));
+        self.0 = Packed::pack(Packed::large(table));
     }
 }
 

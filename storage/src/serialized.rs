@@ -12,7 +12,7 @@ pub fn serialized_len(value: ValueRef<'_>) -> usize {
         // The version that we write has none in listpacks, but those do that are asked for this length.
         ValueRef::Set(_) if value.listpack().is_some() => {
             let bytes = value.listpack().unwrap_or_default();
-            encoder.len_of(ValueRef::String(StrRef::Bytes(bytes)))
+            encoder.len_of(ValueRef::String(StrRef::Bytes(&bytes)))
         }
         value => encoder.len_of(value),
     }
@@ -21,7 +21,8 @@ pub fn serialized_len(value: ValueRef<'_>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Hash, List, Rng, Set, Thresholds, Zset, list::End};
+    use crate::list::End;
+    use crate::{Hash, List, Rng, Set, Thresholds, Zset};
 
     /// The lengths that Redis 8.2 tells of the same values.
     #[test]

@@ -199,6 +199,13 @@ impl<R: Record> Table<R> {
         self.find(hash, key).map(|spot| unsafe { spot.record() })
     }
 
+    /// A record that `is_it` accepts; it is asked about all that have this hash, and about some others.
+    pub(crate) fn get_where(&self, hash: u64, is_it: impl Fn(&R) -> bool) -> Option<&R> {
+        // SAFETY: as above.
+        self.find_where(hash, is_it)
+            .map(|spot| unsafe { spot.record() })
+    }
+
     /// The record of `key`, to change anything but its key. It may be replaced by a record of the same key.
     #[inline]
     pub fn get_mut(&mut self, key: &[u8]) -> Option<&mut R> {
@@ -300,6 +307,11 @@ impl<R: Record> Table<R> {
 
     #[inline]
     fn find(&self, hash: u64, key: &[u8]) -> Option<Spot<R>> {
+        self.find_where(hash, |record| record.has_key(key))
+    }
+
+    #[inline(always)]
+    fn find_where(&self, hash: u64, is_it: impl Fn(&R) -> bool) -> Option<Spot<R>> {
         let tag = tag(hash);
         let mut bucket = self.bucket(self.index(hash));
         loop {
@@ -308,7 +320,7 @@ impl<R: Record> Table<R> {
             let mut hits = matches(this.meta, tag);
             while hits != 0 {
                 let place = (hits.trailing_zeros() / 8) as usize;
-                if unsafe { &this.places[place].record }.has_key(key) {
+                if is_it(unsafe { &this.places[place].record }) {
                     return Some(Spot { bucket, place });
                 }
                 hits &= hits - 1;

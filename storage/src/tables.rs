@@ -174,6 +174,11 @@ impl<R: Record> Tables<R> {
         self.table(hash).get_hashed(hash, key)
     }
 
+    /// See [`Table::get_where`].
+    pub(crate) fn get_where(&self, hash: u64, is_it: impl Fn(&R) -> bool) -> Option<&R> {
+        self.table(hash).get_where(hash, is_it)
+    }
+
     /// The record of `key`, to change anything but its key. It may be replaced by a record of the same key.
     pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<&mut R> {
         self.get_mut_hashed(self.hash(key), key)

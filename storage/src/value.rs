@@ -1,9 +1,12 @@
 //! What a key holds, as an owned value and as a loan.
 
+use std::borrow::Cow;
+
 use crate::aof::Words;
 use crate::collection::{Collection, with_collections};
 use crate::db::Position;
-use crate::rdb::{self, parts::PartWriter};
+use crate::rdb::parts::PartWriter;
+use crate::rdb::{self};
 use crate::{Shared, Spread, StrRef};
 
 macro_rules! values {
@@ -103,7 +106,7 @@ macro_rules! values {
                 }
             }
 
-            fn collection(self) -> Result<&'a dyn Collection, StrRef<'a>> {
+            pub(crate) fn collection(self) -> Result<&'a dyn Collection, StrRef<'a>> {
                 match self {
                     ValueRef::String(text) => Err(text),
                     $(ValueRef::$name(value) => Ok(value),)*
@@ -137,7 +140,7 @@ impl<'a> ValueRef<'a> {
     }
 
     /// The listpack that holds all of a collection, if one does.
-    pub fn listpack(self) -> Option<&'a [u8]> {
+    pub fn listpack(self) -> Option<Cow<'a, [u8]>> {
         self.collection().ok()?.listpack()
     }
 
@@ -161,14 +164,6 @@ impl<'a> ValueRef<'a> {
     /// What an RDB file says first of a collection whose members have times.
     pub(crate) fn least_time(self) -> Option<i64> {
         self.collection().ok()?.least_time()
-    }
-
-    /// The one string that it is in an RDB file, or else how many pieces follow.
-    pub(crate) fn whole(self) -> Result<StrRef<'a>, usize> {
-        match self.collection() {
-            Err(text) => Ok(text),
-            Ok(value) => value.whole().map(StrRef::Bytes),
-        }
     }
 
     /// Writes more of these pieces; true after the last one.

@@ -6,18 +6,19 @@
 //! ```
 //! We write texts alone; Redis finds the numbers among them by itself.
 
+use std::borrow::Cow;
+
 use super::Collection;
 use crate::aof::{ELEMENTS, Words};
 use crate::array::LAST;
 use crate::array::numbers::text_of;
 use crate::db::Position;
-use crate::rdb::VERSION_WITH_ARRAYS;
 use crate::rdb::decoder::{Decoder, Read};
 use crate::rdb::error::Flaw;
 use crate::rdb::input::Input;
-use crate::rdb::length;
 use crate::rdb::parts::PartWriter;
 use crate::rdb::version::{Family, Version};
+use crate::rdb::{VERSION_WITH_ARRAYS, length};
 use crate::{Array, StrRef, Value};
 
 const NUMBER: u8 = 28;
@@ -58,7 +59,7 @@ impl Collection for Array {
         VERSION_WITH_ARRAYS
     }
 
-    fn whole(&self) -> Result<&[u8], usize> {
+    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(self.len())
     }
 

@@ -1,21 +1,19 @@
 //! Hashes: a listpack of fields and values in turn (before version 10 a ziplist, of old a zipmap), or one by one. Where fields have
 //! times, see `rdb/expiring.rs`.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use super::Collection;
 use crate::aof::Words;
 use crate::db::Position;
+use crate::rdb::decoder::{Decoder, Read};
 use crate::rdb::error::Flaw;
 use crate::rdb::expiring::WITH_TIMES_LAST;
 use crate::rdb::input::Input;
 use crate::rdb::parts::{PartWriter, Time};
 use crate::rdb::version::{Family, Version};
-use crate::rdb::zipmap;
-use crate::rdb::{
-    self,
-    decoder::{Decoder, Read},
-};
+use crate::rdb::{self, zipmap};
 use crate::{Hash, Listpack, Rng, Spread, StrRef, Thresholds, Value};
 
 const ONE_BY_ONE: u8 = 4;
@@ -41,8 +39,10 @@ impl Collection for Hash {
         self.spread(counted)
     }
 
-    fn listpack(&self) -> Option<&[u8]> {
-        self.packed().or(self.triples())
+    fn listpack(&self) -> Option<Cow<'_, [u8]>> {
+        self.packed()
+            .map(Cow::from)
+            .or_else(|| self.triples().map(Cow::from))
     }
 
     fn reader<I: Input>(number: u8, version: Version) -> Option<Read<I>> {
@@ -68,11 +68,11 @@ impl Collection for Hash {
     }
 
     fn number(&self) -> u8 {
-        match (self.nearest_time(), self.whole()) {
-            (None, Ok(_)) => IN_LISTPACK,
-            (None, Err(_)) => ONE_BY_ONE,
-            (Some(_), Ok(_)) => IN_LISTPACK_WITH_TIMES,
-            (Some(_), Err(_)) => WITH_TIMES,
+        match self.nearest_time() {
+            None if self.packed().is_some() => IN_LISTPACK,
+            None => ONE_BY_ONE,
+            Some(_) if self.has_triples() => IN_LISTPACK_WITH_TIMES,
+            Some(_) => WITH_TIMES,
         }
     }
 
@@ -87,13 +87,9 @@ impl Collection for Hash {
         self.nearest_time()
     }
 
-    fn whole(&self) -> Result<&[u8], usize> {
+    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
         // Older servers know nothing of times: without any a hash is written as if it never had one.
-        let packed = match self.nearest_time() {
-            None => self.packed(),
-            Some(_) => self.triples(),
-        };
-        packed.ok_or(self.len())
+        self.listpack().ok_or(self.len())
     }
 
     fn write(&self, part_writer: &mut PartWriter<'_>) -> bool {

@@ -1,5 +1,7 @@
 //! Lists: nodes that are listpacks, or elements too long for one (from version 10 on); before that ziplists and plain elements.
 
+use std::borrow::Cow;
+
 use super::Collection;
 use crate::aof::{ELEMENTS, Words};
 use crate::db::Position;
@@ -35,9 +37,9 @@ impl Collection for List {
         self.memory()
     }
 
-    fn listpack(&self) -> Option<&[u8]> {
+    fn listpack(&self) -> Option<Cow<'_, [u8]>> {
         match self {
-            List::Packed(pack) => Some(pack.as_bytes()),
+            List::Packed(pack) => Some(pack.as_bytes().into()),
             List::Chain(_) => None,
         }
     }
@@ -56,7 +58,7 @@ impl Collection for List {
         IN_NODES
     }
 
-    fn whole(&self) -> Result<&[u8], usize> {
+    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(self.nodes().len())
     }
 

@@ -1,5 +1,6 @@
 //! Path hashes, as Valkey 9.2 and later store them: each path, the number of its fields, and these with their values.
 
+use std::borrow::Cow;
 use std::ops::Bound::Included;
 
 use super::Collection;
@@ -42,7 +43,7 @@ impl Collection for PathHash {
         VERSION_WITH_PATH_HASHES
     }
 
-    fn whole(&self) -> Result<&[u8], usize> {
+    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(self.len())
     }
 

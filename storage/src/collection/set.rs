@@ -1,6 +1,8 @@
 //! Sets: an intset, a listpack (from version 11 on, so that we only read it), or the members one by one. Where members have times,
 //! see `rdb/expiring.rs`.
 
+use std::borrow::Cow;
+
 use super::hash::{from_least, request_times};
 use super::{Collection, rdb};
 use crate::aof::Words;
@@ -35,9 +37,9 @@ impl Collection for Set {
         self.spread(counted)
     }
 
-    fn listpack(&self) -> Option<&[u8]> {
+    fn listpack(&self) -> Option<Cow<'_, [u8]>> {
         match self.packed() {
-            Some(Packed::Listpack(bytes)) => Some(bytes),
+            Some(Packed::Listpack(bytes)) => Some(bytes.into()),
             Some(Packed::Intset(_)) | None => None,
         }
     }
@@ -73,9 +75,9 @@ impl Collection for Set {
         self.nearest_time()
     }
 
-    fn whole(&self) -> Result<&[u8], usize> {
+    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
         match self.packed() {
-            Some(Packed::Intset(bytes)) => Ok(bytes),
+            Some(Packed::Intset(bytes)) => Ok(bytes.into()),
             Some(Packed::Listpack(_)) | None => Err(self.len()),
         }
     }

@@ -6,6 +6,8 @@
 //! ```
 //! Each string and each number stands behind its kind. All links lead both ways.
 
+use std::borrow::Cow;
+
 use super::Collection;
 use crate::aof::Words;
 use crate::db::Position;
@@ -60,7 +62,7 @@ impl Collection for VectorSet {
     }
 
     /// The module comes first.
-    fn whole(&self) -> Result<&[u8], usize> {
+    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(module::VECTOR_SET as usize)
     }
 

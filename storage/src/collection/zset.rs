@@ -1,6 +1,8 @@
 //! Sorted sets: a listpack of members and scores in turn (before version 10 a ziplist), or one by one, the score as eight
 //! bytes or, of old, as text.
 
+use std::borrow::Cow;
+
 use super::Collection;
 use crate::aof::{ELEMENTS, Words};
 use crate::db::Position;
@@ -32,8 +34,8 @@ impl Collection for Zset {
         self.spread(counted)
     }
 
-    fn listpack(&self) -> Option<&[u8]> {
-        self.packed()
+    fn listpack(&self) -> Option<Cow<'_, [u8]>> {
+        self.packed().map(Cow::from)
     }
 
     fn reader<I: Input>(number: u8, _: Version) -> Option<Read<I>> {
@@ -53,8 +55,8 @@ impl Collection for Zset {
         }
     }
 
-    fn whole(&self) -> Result<&[u8], usize> {
-        self.packed().ok_or(self.len())
+    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
+        self.listpack().ok_or(self.len())
     }
 
     /// From the last member to the first, as Redis loads that faster.

@@ -14,8 +14,9 @@ use crate::{Hash, Kind, Value, ValueRef, rdb};
 /// Fields that one look at a hash takes out at most.
 const AT_ONCE: usize = 1000;
 
-/// The time under which a hash is noted, and its key.
-type Record = (i64, Box<[u8]>);
+/// The time under which a hash is noted, and the hash value of its key: a copy of the key would take as much again. Two
+/// keys with the same 64 bits and the same time share a record, and the fields of one then go only when they are asked for.
+type Record = (i64, u64);
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -57,18 +58,13 @@ impl TimedHashes {
     }
 
     /// A hash is known by another time than before, none = not at all.
-    fn note(&mut self, slot: u16, key: &[u8], old: Option<i64>, new: Option<i64>) {
+    fn note(&mut self, slot: u16, hash: u64, old: Option<i64>, new: Option<i64>) {
         let hashes = self.slots.entry(slot).or_default();
         let (before, first) = (hashes.len(), nearest(hashes));
-        let mut record = (0, Box::from(key));
         if let Some(time) = old {
-            record.0 = time;
-            hashes.remove(&record);
+            hashes.remove(&(time, hash));
         }
-        if let Some(time) = new {
-            record.0 = time;
-            hashes.insert(record);
-        }
+        hashes.extend(new.map(|time| (time, hash)));
         self.len = self.len + hashes.len() - before;
         let now_first = nearest(hashes);
         if now_first.is_none() {
@@ -80,11 +76,10 @@ impl TimedHashes {
         }
     }
 
-    /// The key of the hash with the nearest time, if that is up.
-    fn first_due(&self, now_ms: i64) -> Option<Vec<u8>> {
+    /// The record of the hash with the nearest time, if that is up.
+    fn first_due(&self, now_ms: i64) -> Option<Record> {
         let (_, slot) = self.order.first().filter(|(time, _)| *time <= now_ms)?;
-        let (_, key) = self.slots.get(slot)?.first()?;
-        Some(key.to_vec())
+        self.slots.get(slot)?.first().copied()
     }
 
     /// Takes those of some slots out.
@@ -129,6 +124,15 @@ fn fields_of(entry: &mut Entry) -> Option<&mut Hash> {
     match entry.kind() {
         Kind::Hash => entry.hash_mut(),
         Kind::Set => entry.set_mut()?.timed_mut(),
+        _ => None,
+    }
+}
+
+/// The time under which an entry is noted.
+fn noted(entry: &Entry) -> Option<i64> {
+    match entry.lend() {
+        ValueRef::Hash(hash) => hash.noted(),
+        ValueRef::Set(set) => set.timed()?.noted(),
         _ => None,
     }
 }
@@ -181,7 +185,7 @@ impl Db {
             };
             if !is_good {
                 value.replace_noted(time);
-                self.timed.note(slot, key, noted, time);
+                self.timed.note(slot, hash, noted, time);
             }
             if kind == Kind::Set && time.is_some() {
                 self.rdb_version = self.rdb_version.max(rdb::VERSION_WITH_TIMED_MEMBERS);
@@ -212,9 +216,12 @@ impl Db {
     /// Takes up to about `most` fields whose time is up out of the hash that is due first; returns how many, 0 if its fields have
     /// been given more time. None if no hash is due, or a snapshot has yet to save it.
     pub fn expire_fields(&mut self, most: usize) -> Option<usize> {
-        let key = self.timed.first_due(self.now_ms)?;
+        let record @ (time, hash) = self.timed.first_due(self.now_ms)?;
+        let is_it =
+            |entry: &Entry| noted(entry) == Some(time) && self.tables.hash(entry.key()) == hash;
+        let key = self.tables.get_where(hash, is_it)?.key().to_vec();
         let taken = self.expire_of(&key, |hash, out| hash.take_due(most, out));
-        let is_held = taken == 0 && self.timed.first_due(self.now_ms) == Some(key);
+        let is_held = taken == 0 && self.timed.first_due(self.now_ms) == Some(record);
         (!is_held).then_some(taken)
     }
 
@@ -289,22 +296,17 @@ impl Db {
             && let Some(time) = value.replace_noted(None)
         {
             let slot = self.tables.slot_in(hash).unwrap_or(0);
-            self.timed.note(slot, key, Some(time), None);
+            self.timed.note(slot, hash, Some(time), None);
         }
     }
 
     /// A key has left the tables.
     pub(super) fn forget_entry(&mut self, entry: &Entry) {
         self.kept -= isize::from(entry.is_kept());
-        let value = match entry.lend() {
-            ValueRef::Hash(hash) => Some(hash),
-            ValueRef::Set(set) => set.timed(),
-            _ => None,
-        };
-        if let Some(time) = value.and_then(Hash::noted) {
+        if let Some(time) = noted(entry) {
             let hash = self.tables.hash(entry.key());
             let slot = self.tables.slot_in(hash).unwrap_or(0);
-            self.timed.note(slot, entry.key(), Some(time), None);
+            self.timed.note(slot, hash, Some(time), None);
         }
     }
 }

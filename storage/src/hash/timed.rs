@@ -4,7 +4,7 @@
 //! ([`Timed::take_due`]): whoever follows the journal must hear of it.
 
 use super::fields::{self, Fields};
-use super::triples;
+use super::triples::{self, Triples};
 use crate::packed::{Form, FormMut, Packed};
 use crate::{Listpack, Pair, Rng, Spread, StrRef, Table, Thresholds};
 
@@ -14,17 +14,20 @@ pub type Entry<'a> = (StrRef<'a>, StrRef<'a>, Option<i64>);
 /// See the module.
 #[derive(Debug, Clone)]
 pub(super) struct Timed {
-    form: Packed<Fields>,
+    form: Packed<Fields, Triples>,
     /// Unix time in milliseconds at the last look-up.
     now_ms: i64,
-    /// See [`crate::Hash::replace_noted`].
-    noted: Option<i64>,
+    /// See [`crate::Hash::replace_noted`]; or [`UNNOTED`].
+    noted: i64,
 }
+
+/// No time is so early; an `Option` would take eight bytes more of every hash.
+const UNNOTED: i64 = i64::MIN;
 
 /// All fields, those whose time is up included.
 #[derive(Debug, Clone)]
 pub enum Iter<'a> {
-    /// Of a listpack.
+    /// Of a packed form.
     Pack(triples::Iter<'a>),
     /// Of a table.
     Table(fields::Iter<'a>),
@@ -44,23 +47,23 @@ impl<'a> Iterator for Iter<'a> {
 impl Timed {
     /// From fields and values in turn.
     pub(super) fn of_pairs(pairs: &Listpack) -> Self {
-        Timed::of(Packed::pack(triples::of_pairs(pairs)))
+        Timed::of(Packed::pack(Triples::of_pairs(pairs)))
     }
 
     pub(super) fn of_table(table: Table<Pair>) -> Self {
         Timed::of(Packed::large(Fields::new(table)))
     }
 
-    /// From a listpack of others; see [`triples::of_others`].
-    pub(super) fn of_triples(pack: Listpack) -> Option<Self> {
-        Some(Timed::of(Packed::pack(triples::of_others(pack)?)))
+    /// From a listpack of others; see [`Triples::of_listpack`].
+    pub(super) fn of_triples(pack: &Listpack) -> Option<Self> {
+        Some(Timed::of(Packed::pack(Triples::of_listpack(pack)?)))
     }
 
-    fn of(form: Packed<Fields>) -> Self {
+    fn of(form: Packed<Fields, Triples>) -> Self {
         Timed {
             form,
             now_ms: 0,
-            noted: None,
+            noted: UNNOTED,
         }
     }
 
@@ -73,17 +76,19 @@ impl Timed {
     }
 
     pub(super) fn noted(&self) -> Option<i64> {
-        self.noted
+        (self.noted != UNNOTED).then_some(self.noted)
     }
 
     pub(super) fn replace_noted(&mut self, time: Option<i64>) -> Option<i64> {
-        std::mem::replace(&mut self.noted, time)
+        let before = self.noted();
+        self.noted = time.unwrap_or(UNNOTED);
+        before
     }
 
     /// Number of fields, those whose time is up included.
     pub(super) fn len(&self) -> usize {
         match self.form.get() {
-            Form::Pack(pack) => pack.len() / triples::WIDTH,
+            Form::Pack(pack) => pack.len(),
             Form::Large(fields) => fields.table().len(),
         }
     }
@@ -91,9 +96,7 @@ impl Timed {
     /// Number of fields whose time is up.
     pub(super) fn due(&self) -> usize {
         match self.form.get() {
-            Form::Pack(pack) => triples::iter(pack)
-                .take_while(|entry| self.is_over(entry))
-                .count(),
+            Form::Pack(pack) => pack.iter().take_while(|entry| self.is_over(entry)).count(),
             Form::Large(fields) => fields.due(self.now_ms),
         }
     }
@@ -106,9 +109,9 @@ impl Timed {
     }
 
     /// Fields, values and times in Redis's format, if they are packed.
-    pub(super) fn packed(&self) -> Option<&[u8]> {
+    pub(super) fn to_listpack(&self) -> Option<Listpack> {
         match self.form.get() {
-            Form::Pack(pack) => Some(pack.as_bytes()),
+            Form::Pack(pack) => Some(pack.to_listpack()),
             Form::Large(_) => None,
         }
     }
@@ -135,7 +138,7 @@ impl Timed {
     /// The nearest time.
     pub(super) fn nearest(&self) -> Option<i64> {
         match self.form.get() {
-            Form::Pack(pack) => triples::iter(pack).next()?.2,
+            Form::Pack(pack) => pack.iter().next()?.2,
             Form::Large(fields) => fields.nearest(),
         }
     }
@@ -146,7 +149,7 @@ impl Timed {
 
     fn find(&self, field: &[u8]) -> Option<Entry<'_>> {
         match self.form.get() {
-            Form::Pack(pack) => triples::get(pack, field),
+            Form::Pack(pack) => pack.get(field),
             Form::Large(fields) => fields.get(field),
         }
     }
@@ -163,7 +166,7 @@ impl Timed {
 
     pub(super) fn iter(&self) -> Iter<'_> {
         match self.form.get() {
-            Form::Pack(pack) => Iter::Pack(triples::iter(pack)),
+            Form::Pack(pack) => Iter::Pack(pack.iter()),
             Form::Large(fields) => Iter::Table(fields.iter()),
         }
     }
@@ -173,7 +176,7 @@ impl Timed {
         match self.form.get() {
             Form::Large(fields) => fields.scan(cursor, visit),
             Form::Pack(pack) => {
-                triples::iter(pack).for_each(visit);
+                pack.iter().for_each(visit);
                 0
             }
         }
@@ -195,7 +198,7 @@ impl Timed {
         rng: &mut Rng,
     ) -> bool {
         let is_new = match self.form.get_mut() {
-            FormMut::Pack(pack) => triples::set(pack, field, value),
+            FormMut::Pack(pack) => pack.set(field, value),
             FormMut::Large(fields) => fields.set(field, value, None),
         };
         self.limit(limits, rng);
@@ -211,7 +214,7 @@ impl Timed {
         rng: &mut Rng,
     ) -> bool {
         let is_new = match self.form.get_mut() {
-            FormMut::Pack(pack) => triples::set_value(pack, field, value),
+            FormMut::Pack(pack) => pack.set_value(field, value),
             FormMut::Large(fields) => {
                 let time = fields.get(field).and_then(|(_, _, time)| time);
                 fields.set(field, value, time)
@@ -224,7 +227,7 @@ impl Timed {
     /// Gives a field another time, if it is there.
     pub(super) fn set_time(&mut self, field: &[u8], time: Option<i64>) {
         match self.form.get_mut() {
-            FormMut::Pack(pack) => triples::set_time(pack, field, time),
+            FormMut::Pack(pack) => pack.set_time(field, time),
             FormMut::Large(fields) => fields.set_time(field, time),
         }
     }
@@ -232,9 +235,7 @@ impl Timed {
     /// Takes a field out, whether or not its time is up; false if it was not there.
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
         match self.form.get_mut() {
-            FormMut::Pack(pack) => pack
-                .find(field, triples::WIDTH)
-                .is_some_and(|at| pack.remove(at, triples::WIDTH) > 0),
+            FormMut::Pack(pack) => pack.remove(field),
             FormMut::Large(fields) => fields.remove(field),
         }
     }
@@ -243,14 +244,14 @@ impl Timed {
     pub(super) fn take_due(&mut self, most: usize, out: &mut Vec<Vec<u8>>) {
         let now_ms = self.now_ms;
         match self.form.get_mut() {
-            FormMut::Pack(pack) => triples::take_due(pack, now_ms, most, out),
+            FormMut::Pack(pack) => pack.take_due(now_ms, most, out),
             FormMut::Large(fields) => fields.take_due(now_ms, most, out),
         }
     }
 
     fn limit(&mut self, limits: &Thresholds, rng: &mut Rng) {
         if let Form::Pack(pack) = self.form.get()
-            && pack.len() / triples::WIDTH > limits.hash_max_listpack_entries
+            && pack.len() > limits.hash_max_listpack_entries
         {
             self.become_table(rng);
         }

@@ -1,8 +1,8 @@
 //! Times to live of fields. Times are Unix time in milliseconds.
 
 use super::timed::{Entry, Timed};
-use super::{Hash, Large};
-use crate::packed::{Form, FormMut, Packed};
+use super::{Hash, Shape, ShapeMut};
+use crate::packed::Packed;
 use crate::{Listpack, Rng, StrRef, Table, Thresholds};
 
 impl Hash {
@@ -13,23 +13,23 @@ impl Hash {
             return None;
         }
         let longest = pack.iter().map(StrRef::len).max().unwrap_or(0);
-        let timed = Timed::of_triples(pack)?;
+        let timed = Timed::of_triples(&pack)?;
         let count = timed.len();
-        let mut hash = Hash(Packed::large(Large::Timed(timed)));
+        let mut hash = Hash(Packed::large(timed));
         hash.expect(count, longest, limits, rng);
         Some(hash)
     }
 
     fn timed(&self) -> Option<&Timed> {
-        match self.0.get() {
-            Form::Large(Large::Timed(timed)) => Some(timed),
+        match self.shape() {
+            Shape::Timed(timed) => Some(timed),
             _ => None,
         }
     }
 
     fn timed_mut(&mut self) -> Option<&mut Timed> {
-        match self.0.get_mut() {
-            FormMut::Large(Large::Timed(timed)) => Some(timed),
+        match self.shape_mut() {
+            ShapeMut::Timed(timed) => Some(timed),
             _ => None,
         }
     }
@@ -95,10 +95,16 @@ impl Hash {
         }
     }
 
-    /// Fields, values and times in Redis's format, if a field has a time and they are packed.
-    pub(crate) fn triples(&self) -> Option<&[u8]> {
-        let timed = self.timed()?;
-        timed.nearest().and(timed.packed())
+    /// Whether a field has a time and they are packed.
+    pub(crate) fn has_triples(&self) -> bool {
+        self.timed()
+            .is_some_and(|timed| timed.nearest().is_some() && timed.table().is_none())
+    }
+
+    /// Then fields, values and times in Redis's format.
+    pub(crate) fn triples(&self) -> Option<Vec<u8>> {
+        let timed = self.timed().filter(|_| self.has_triples())?;
+        Some(timed.to_listpack()?.as_bytes().to_vec())
     }
 
     /// It is looked up at this time.
@@ -131,15 +137,15 @@ impl Hash {
     }
 
     fn become_timed(&mut self) {
-        let timed = match self.0.get_mut() {
-            FormMut::Pack(pairs) => Timed::of_pairs(pairs),
-            FormMut::Large(Large::Timed(_)) => return,
-            FormMut::Large(Large::Table(table)) => {
+        let timed = match self.shape_mut() {
+            ShapeMut::Pack(pairs) => Timed::of_pairs(pairs),
+            ShapeMut::Timed(_) => return,
+            ShapeMut::Table(table) => {
                 let empty = Table::new(0);
                 Timed::of_table(std::mem::replace(table, empty))
             }
         };
-        self.0 = Packed::large(Large::Timed(timed));
+        self.0 = Packed::large(timed);
     }
 }
 

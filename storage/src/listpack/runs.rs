@@ -1,6 +1,6 @@
 //! Elements that belong together: the entries of streams are some of a listpack, one after the other.
 
-use super::{At, Encoded, FIRST, Iter, Listpack, after};
+use super::{At, Encoded, Iter, Listpack, after};
 use crate::StrRef;
 
 impl Listpack {
@@ -25,21 +25,6 @@ impl Listpack {
         let place = self.bytes().len() - 1;
         self.0.splice(place..place, bytes.as_slice());
         self.count(count);
-    }
-
-    /// Moves the elements from `first` to `last` behind the one at `anchor`, which is none of them, or to the front; nothing is
-    /// allocated. Returns where `last` stands then.
-    pub(crate) fn move_behind(&mut self, first: At, last: At, anchor: Option<At>) -> At {
-        let (start, end) = (first.0, after(self.bytes(), last.0));
-        let to = anchor.map_or(FIRST, |anchor| after(self.bytes(), anchor.0));
-        let bytes = self.0.as_mut_slice();
-        if to <= start {
-            bytes[to..end].rotate_right(end - start);
-            At(last.0 - (start - to))
-        } else {
-            bytes[start..to].rotate_left(end - start);
-            At(last.0 + (to - end))
-        }
     }
 
     /// An integer in the place of the element at `at`.

@@ -1,8 +1,7 @@
 //! Writes keys in parts, so that a long value stops nobody for long.
 
-use super::Usage;
 use super::encoder::{Compression, Encoder};
-use super::{VERSION, expiring, length};
+use super::{Usage, VERSION, expiring, length};
 use crate::db::{Form, Position};
 use crate::{Stored, StrRef, ValueRef};
 
@@ -86,7 +85,13 @@ impl<'a> PartWriter<'a> {
         if let Some(hash) = self.encoder.in_form_of_valkey(value) {
             return expiring::write_with_times_last(hash, self);
         }
-        let whole = value.whole();
+        let whole = match value.collection() {
+            Ok(collection) => collection.whole(),
+            Err(text) => {
+                self.at.is_begun = true;
+                return self.text(text);
+            }
+        };
         if !self.at.is_begun {
             self.at.is_begun = true;
             if let Some(ms) = value.least_time() {
@@ -97,7 +102,7 @@ impl<'a> PartWriter<'a> {
             }
         }
         match whole {
-            Ok(text) => self.text(text),
+            Ok(text) => self.text(StrRef::Bytes(&text)),
             Err(_) => value.write(self),
         }
     }

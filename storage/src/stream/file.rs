@@ -13,6 +13,8 @@
 //! We write 19, which every Redis from 7.0 on and every Valkey reads, and only where it would lose what was given back or what
 //! producers have sent, 27, which Redis reads from 8.8 on. When a consumer was last active is in neither: it counts as seen.
 
+use std::borrow::Cow;
+
 use super::node::Node;
 use super::{Group, Id, Pending, Producers, Stream};
 use crate::aof::Words;
@@ -75,7 +77,7 @@ impl Collection for Stream {
         }
     }
 
-    fn whole(&self) -> Result<&[u8], usize> {
+    fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(self.node_count())
     }
 

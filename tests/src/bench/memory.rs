@@ -9,7 +9,7 @@ use crate::resp::{Client, encode_request};
 /// What is filled in: (name, the request of number i).
 type Data = (&'static str, fn(&mut Vec<u8>, usize));
 
-const DATA: [Data; 7] = [
+const DATA: [Data; 8] = [
     ("string, key of 12 and value of 16 bytes", string),
     ("hash of 5 fields: names and values of 2 bytes", small_hash),
     ("hash of 5 fields: names and values of 6 bytes", hash),
@@ -22,6 +22,10 @@ const DATA: [Data; 7] = [
     ("the same, ten to a hash", |out, number| {
         expiring_field(out, number / 10, number)
     }),
+    (
+        "expiring field, five to a hash: 6 and 6 bytes",
+        short_expiring_field,
+    ),
 ];
 
 /// Fills `count` of each kind into each server, started anew each time: what a server keeps after a flush would hide what
@@ -127,4 +131,10 @@ fn expiring_field(out: &mut Vec<u8>, hash: usize, number: usize) {
         &format!("HSETEX h{hash:011} EX {seconds} FIELDS 1 {field}"),
         out,
     );
+}
+
+fn short_expiring_field(out: &mut Vec<u8>, number: usize) {
+    let (hash, field, seconds) = (number / 5, number % 5, 3600 + number % 3600);
+    let line = format!("HSETEX h{hash:011} EX {seconds} FIELDS 1 field{field} value{field}");
+    encode_lines(&line, out);
 }

@@ -185,62 +185,63 @@ fn each_category_allows_its_commands_and_no_others() {
     }
 }
 
+const NEARLY_RIGHT: &[&str] = &[
+    "on",
+    "off",
+    "nopass",
+    ">secret",
+    "<secret",
+    "resetpass",
+    "~*",
+    "~a*",
+    "%R~b",
+    "%W~\"c",
+    "%RW~'d",
+    "%~x",
+    "resetkeys",
+    "&*",
+    "&n*",
+    "&\\x",
+    "resetchannels",
+    "+@all",
+    "-@all",
+    "+get",
+    "-GET",
+    "+config|get",
+    "-config",
+    "+select|0",
+    "+@read",
+    "-@dangerous",
+    "(+get ~s)",
+    "(~\"q\\\"q\" +@write)",
+    "()",
+    "(",
+    ")",
+    "db=1,0",
+    "alldbs",
+    "resetdbs",
+    "clearselectors",
+    "reset",
+    "role=r",
+    "resetroles",
+    "sanitize-payload",
+    "skip-sanitize-payload",
+    "",
+    "+",
+    "%",
+    "~a\x01b",
+    "db=",
+];
+
 /// Rules that are nearly right are taken or refused; what is taken is read back from both kinds of files.
 #[test]
 fn whatever_rules_are_taken_files_hold_them() {
-    const RULES: &[&str] = &[
-        "on",
-        "off",
-        "nopass",
-        ">secret",
-        "<secret",
-        "resetpass",
-        "~*",
-        "~a*",
-        "%R~b",
-        "%W~\"c",
-        "%RW~'d",
-        "%~x",
-        "resetkeys",
-        "&*",
-        "&n*",
-        "&\\x",
-        "resetchannels",
-        "+@all",
-        "-@all",
-        "+get",
-        "-GET",
-        "+config|get",
-        "-config",
-        "+select|0",
-        "+@read",
-        "-@dangerous",
-        "(+get ~s)",
-        "(~\"q\\\"q\" +@write)",
-        "()",
-        "(",
-        ")",
-        "db=1,0",
-        "alldbs",
-        "resetdbs",
-        "clearselectors",
-        "reset",
-        "role=r",
-        "resetroles",
-        "sanitize-payload",
-        "skip-sanitize-payload",
-        "",
-        "+",
-        "%",
-        "~a\x01b",
-        "db=",
-    ];
     let params = Params::default();
     let (mut rng, mut taken) = (Rng::new(3), 0);
     for round in 0..20_000 {
         let mut acl = acl(&["role r +@all ~role*"]);
         let rules: Vec<&[u8]> = (0..rng.below(8))
-            .map(|_| RULES[rng.below(RULES.len())].as_bytes())
+            .map(|_| NEARLY_RIGHT[rng.below(NEARLY_RIGHT.len())].as_bytes())
             .collect();
         let set = acl.set_user(b"b'ob", rules.iter().copied(), defaults());
         if set.is_err() {

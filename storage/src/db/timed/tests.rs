@@ -13,6 +13,9 @@ fn check(db: &Db) {
         let noted = hash.noted();
         let is_known = noted.is_some() == time.is_some() && noted <= time;
         assert!(is_known, "{}", entry.key().escape_ascii());
+        let hash = db.tables.hash(entry.key());
+        let slot = db.tables.slot_in(hash).unwrap_or(0);
+        assert!(noted.is_none_or(|time| db.timed.slots[&slot].contains(&(time, hash))));
         count += usize::from(time.is_some());
         first = first.into_iter().chain(noted).min();
     }

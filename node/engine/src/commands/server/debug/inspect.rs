@@ -55,7 +55,7 @@ pub(super) fn listpack(call: &mut Call<'_>) -> Outcome {
         return Err(Fault::NO_SUCH_KEY);
     };
     let packed = value.listpack().ok_or(WRONG)?;
-    let pack = Listpack::from_bytes(packed).ok_or(WRONG)?;
+    let pack = Listpack::from_bytes(&packed).ok_or(WRONG)?;
     log_listpack(&pack);
     call.reply.simple("Listpack structure printed on stdout");
     Ok(())

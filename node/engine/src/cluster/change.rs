@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use almandine_cluster::machine;
 
-/// See [`ClusterRequest`].
+/// What a command wants of the cluster.
 #[derive(Debug, Clone)]
 pub enum ClusterChange {
     /// One after the other; the first that is refused ends them, those before it stay.

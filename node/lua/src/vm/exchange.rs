@@ -18,18 +18,18 @@ pub enum Dialect {
     Functions,
 }
 
-/// Why [`Machine::resume`] came back.
+/// Why [`Machine::resume`](crate::Machine::resume) came back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The command in [`Machine::request`] is to be run; its reply goes to [`Machine::reply`].
+    /// The command in [`Machine::request`](crate::Machine::request) is to be run; its reply goes to [`Machine::reply`](crate::Machine::reply).
     Command,
-    /// Whether the user may run [`Machine::request`]: `:1`, `:0` or an error go to [`Machine::reply`].
+    /// Whether the user may run [`Machine::request`](crate::Machine::request): `:1`, `:0` or an error go to [`Machine::reply`](crate::Machine::reply).
     Permission,
-    /// [`Machine::text`] is to be logged.
+    /// [`Machine::text`](crate::Machine::text) is to be logged.
     Log(LogLevel),
     /// The time is up; the script may go on or be killed.
     Pause,
-    /// The script has ended, see [`Machine::result`].
+    /// The script has ended, see [`Machine::result`](crate::Machine::result).
     Done,
 }
 

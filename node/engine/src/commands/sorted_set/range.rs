@@ -169,6 +169,10 @@ fn zrangestore(call: &mut Call<'_>) -> Outcome {
             stored.set(&member, score, call.thresholds, call.rng);
         }
     }
+    if query.offset < 0 && call.dbs[call.db].contains(target) {
+        // Nothing is selected. A replica of Valkey would count from the end, and store something.
+        call.changes.journal(&[b"DEL", target]);
+    }
     store(call, target, stored, "zrangestore", 1);
     Ok(())
 }
@@ -385,3 +389,18 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         ..Command::PLAIN
     },
 ];
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::testing::Bench;
+
+    #[test]
+    fn a_negative_offset_is_journalled_by_its_result() {
+        let mut bench = Bench::new();
+        bench.run("ZADD from 1 a 2 b");
+        bench.run("SET to old");
+        let request = "ZRANGESTORE to from 0 9 BYSCORE LIMIT -1 5";
+        assert_eq!(bench.told(request), "1 | del to | DEL to");
+        assert_eq!(bench.told(request), "0 | ");
+    }
+}

@@ -216,11 +216,14 @@ impl Hash {
             Shape::Table(table) => table.scan(cursor, &mut |pair| {
                 visit(StrRef::Bytes(pair.key()), StrRef::Bytes(pair.value()));
             }),
-            Shape::Timed(timed) => timed.scan(cursor, &mut |entry| {
-                if !timed.is_over(&entry) {
-                    visit(entry.0, entry.1);
-                }
-            }),
+            Shape::Timed(timed) => {
+                let clock = timed.clock();
+                timed.scan(cursor, &mut |(field, value, time)| {
+                    if time.is_none_or(|at| at > clock) {
+                        visit(field, value);
+                    }
+                })
+            }
             Shape::Pack(_) => {
                 self.iter().for_each(|(field, value)| visit(field, value));
                 0

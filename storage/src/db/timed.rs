@@ -9,20 +9,20 @@ use std::ops::Range;
 
 use super::Db;
 use crate::entry::Entry;
+use crate::tree::Tree;
 use crate::{Hash, Kind, Value, ValueRef, rdb};
 
 /// Fields that one look at a hash takes out at most.
 const AT_ONCE: usize = 1000;
 
-/// The time under which a hash is noted, and the hash value of its key: a copy of the key would take as much again. Two
-/// keys with the same 64 bits and the same time share a record, and the fields of one then go only when they are asked for.
+/// The time under which a hash is noted, and the hash value of its key: a copy of the key would take as much again.
 type Record = (i64, u64);
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct TimedHashes {
     /// By slot: what moves with its slot costs nothing. All are in slot 0 where keys are not kept by slot.
-    slots: BTreeMap<u16, BTreeSet<Record>>,
+    slots: BTreeMap<u16, Tree<Record>>,
     /// The nearest time of each slot.
     order: BTreeSet<(i64, u16)>,
     len: usize,
@@ -61,10 +61,13 @@ impl TimedHashes {
     fn note(&mut self, slot: u16, hash: u64, old: Option<i64>, new: Option<i64>) {
         let hashes = self.slots.entry(slot).or_default();
         let (before, first) = (hashes.len(), nearest(hashes));
-        if let Some(time) = old {
-            hashes.remove(&(time, hash));
+        if let Some(record) = old.map(|time| (time, hash)) {
+            let removed = hashes.remove(|other| *other < record);
+            debug_assert_eq!(removed, Some(record));
         }
-        hashes.extend(new.map(|time| (time, hash)));
+        if let Some(record) = new.map(|time| (time, hash)) {
+            hashes.insert(record, |other| *other < record);
+        }
         self.len = self.len + hashes.len() - before;
         let now_first = nearest(hashes);
         if now_first.is_none() {
@@ -79,7 +82,7 @@ impl TimedHashes {
     /// The record of the hash with the nearest time, if that is up.
     fn first_due(&self, now_ms: i64) -> Option<Record> {
         let (_, slot) = self.order.first().filter(|(time, _)| *time <= now_ms)?;
-        self.slots.get(slot)?.first().copied()
+        self.slots.get(slot)?.get(0)
     }
 
     /// Takes those of some slots out.
@@ -108,15 +111,15 @@ impl TimedHashes {
         }
     }
 
-    fn put(&mut self, slot: u16, hashes: BTreeSet<Record>) {
+    fn put(&mut self, slot: u16, hashes: Tree<Record>) {
         self.len += hashes.len();
         self.order.extend(nearest(&hashes).map(|time| (time, slot)));
         self.slots.insert(slot, hashes);
     }
 }
 
-fn nearest(hashes: &BTreeSet<Record>) -> Option<i64> {
-    hashes.first().map(|(time, _)| *time)
+fn nearest(hashes: &Tree<Record>) -> Option<i64> {
+    hashes.get(0).map(|(time, _)| time)
 }
 
 /// What may have times in an entry.

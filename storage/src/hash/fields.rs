@@ -16,6 +16,8 @@ pub(super) struct Fields {
     table: Table<Pair>,
     /// By bucket: two bytes a field, where an ordered set of all times would take 27.
     nearest: MinTree,
+    /// Unix time in milliseconds at the last look-up.
+    pub(super) clock: i64,
 }
 
 /// All fields.
@@ -38,6 +40,7 @@ impl Fields {
         Fields {
             table,
             nearest: MinTree::default(),
+            clock: 0,
         }
     }
 
@@ -203,6 +206,7 @@ impl Clone for Fields {
     fn clone(&self) -> Self {
         // The copy finds its pairs by the same hashes, but has no marks, and may have fewer buckets.
         let mut copy = Fields::new(self.table.clone());
+        copy.clock = self.clock;
         for bucket in 0..self.table.buckets() {
             self.visit_times(bucket, |field, time| {
                 copy.note(self.table.hash(field), field, None, Some(time));

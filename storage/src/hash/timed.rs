@@ -15,8 +15,6 @@ pub type Entry<'a> = (StrRef<'a>, StrRef<'a>, Option<i64>);
 #[derive(Debug, Clone)]
 pub(super) struct Timed {
     form: Packed<Fields, Triples>,
-    /// Unix time in milliseconds at the last look-up.
-    now_ms: i64,
     /// See [`crate::Hash::replace_noted`]; or [`UNNOTED`].
     noted: i64,
 }
@@ -62,17 +60,23 @@ impl Timed {
     fn of(form: Packed<Fields, Triples>) -> Self {
         Timed {
             form,
-            now_ms: 0,
             noted: UNNOTED,
         }
     }
 
+    /// Fields with times up to this one are hidden: Unix time in milliseconds.
     pub(super) fn clock(&self) -> i64 {
-        self.now_ms
+        match self.form.get() {
+            Form::Pack(pack) => pack.clock(),
+            Form::Large(fields) => fields.clock,
+        }
     }
 
     pub(super) fn set_clock(&mut self, now_ms: i64) {
-        self.now_ms = now_ms;
+        match self.form.get_mut() {
+            FormMut::Pack(pack) => pack.set_clock(now_ms),
+            FormMut::Large(fields) => fields.clock = now_ms,
+        }
     }
 
     pub(super) fn noted(&self) -> Option<i64> {
@@ -96,8 +100,8 @@ impl Timed {
     /// Number of fields whose time is up.
     pub(super) fn due(&self) -> usize {
         match self.form.get() {
-            Form::Pack(pack) => pack.iter().take_while(|entry| self.is_over(entry)).count(),
-            Form::Large(fields) => fields.due(self.now_ms),
+            Form::Pack(pack) => pack.due(),
+            Form::Large(fields) => fields.due(fields.clock),
         }
     }
 
@@ -143,8 +147,8 @@ impl Timed {
         }
     }
 
-    pub(super) fn is_over(&self, (_, _, time): &Entry<'_>) -> bool {
-        time.is_some_and(|at| at <= self.now_ms)
+    fn is_over(&self, (_, _, time): &Entry<'_>) -> bool {
+        time.is_some_and(|at| at <= self.clock())
     }
 
     fn find(&self, field: &[u8]) -> Option<Entry<'_>> {
@@ -242,10 +246,9 @@ impl Timed {
 
     /// Takes out up to about `most` fields whose time is up.
     pub(super) fn take_due(&mut self, most: usize, out: &mut Vec<Vec<u8>>) {
-        let now_ms = self.now_ms;
         match self.form.get_mut() {
-            FormMut::Pack(pack) => pack.take_due(now_ms, most, out),
-            FormMut::Large(fields) => fields.take_due(now_ms, most, out),
+            FormMut::Pack(pack) => pack.take_due(most, out),
+            FormMut::Large(fields) => fields.take_due(fields.clock, most, out),
         }
     }
 
@@ -267,6 +270,7 @@ impl Timed {
                 time,
             );
         }
+        fields.clock = self.clock();
         self.form = Packed::large(fields);
     }
 }

@@ -1,12 +1,13 @@
 //! Fields, values and times in one block, in the order of Redis's `listpackex` and in two thirds of its bytes.
 //!
 //! ```text
-//! | count u32 | base i64 | those with a time, the earliest first | the others, as they came |
+//! | count u32 | due u32 | base u32 | those with a time, the earliest first | the others, as they came |
 //!
 //! each    | length of the field | length of time and value | field | time | value |
 //! ```
 //! Lengths and times are variable-length integers (LEB128). A time is 0 for none, else 1 more than its distance from the base in
-//! zigzag form: the times of one hash lie close together, so most take one to three bytes instead of ten.
+//! zigzag form: the times of one hash lie close together, so most take one to three bytes instead of ten. The base counts
+//! units of 1024 ms. The first `due` fields are those whose time was up at the last look-up.
 
 use std::ops::Range;
 
@@ -16,8 +17,11 @@ use crate::{Blob, Listpack, StrRef};
 /// Elements of a field in Redis's listpack.
 const WIDTH: usize = 3;
 const COUNT: usize = 0;
-const BASE: usize = 4;
+const DUE: usize = 4;
+const BASE: usize = 8;
 const FIRST: usize = 12;
+/// The unit of the base, as a shift of milliseconds.
+const BASE_SHIFT: u32 = 10;
 
 /// See the module. One pointer wide.
 #[derive(Debug, Clone)]
@@ -54,22 +58,24 @@ impl<'a> Iterator for Iter<'a> {
 impl Triples {
     /// These fields, which differ and are in order.
     fn of<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Self {
-        let (mut bytes, mut count, mut base) = (vec![0; FIRST], 0_u32, None);
+        let mut entries = entries.peekable();
+        let mut triples = Triples(Blob::from_slice(&[0; FIRST]));
+        triples.set_base(entries.peek().and_then(|(_, _, time)| *time).unwrap_or(0));
+        let (mut bytes, mut count) = (Vec::new(), 0);
         let (mut digits, mut more_digits) = (itoa::Buffer::new(), itoa::Buffer::new());
         for (field, value, time) in entries {
-            base = base.or(time);
             let (field, value) = (field.bytes(&mut digits), value.bytes(&mut more_digits));
             encode(
                 &mut bytes,
                 field,
                 value,
-                Varint::of_time(time, base.unwrap_or(0)),
+                Varint::of_time(time, triples.base()),
             );
             count += 1;
         }
-        bytes[COUNT..BASE].copy_from_slice(&count.to_le_bytes());
-        bytes[BASE..FIRST].copy_from_slice(&base.unwrap_or(0).to_le_bytes());
-        Triples(Blob::from_slice(&bytes))
+        triples.0.splice(FIRST..FIRST, &bytes);
+        triples.set_header(COUNT, count);
+        triples
     }
 
     /// The same fields without times, from a listpack of fields and values.
@@ -108,7 +114,23 @@ impl Triples {
 
     /// Number of fields.
     pub(super) fn len(&self) -> usize {
-        u32::from_le_bytes(self.header(COUNT)) as usize
+        self.header(COUNT)
+    }
+
+    /// Number of fields whose time was up at the last look-up.
+    pub(super) fn due(&self) -> usize {
+        self.header(DUE)
+    }
+
+    /// They are looked up at this time.
+    pub(super) fn set_clock(&mut self, now_ms: i64) {
+        self.set_header(DUE, self.places_due(now_ms).count());
+    }
+
+    /// A time at which as many were due as at the last look-up.
+    pub(super) fn clock(&self) -> i64 {
+        let last = self.places(FIRST).take(self.due()).last();
+        last.and_then(|place| self.time(place)).unwrap_or(i64::MIN)
     }
 
     /// Bytes on the heap.
@@ -179,8 +201,9 @@ impl Triples {
                 .is_some_and(|first| self.time(first).is_none())
         {
             // No other time counts from the base.
-            self.0.as_mut_slice()[BASE..FIRST].copy_from_slice(&time.to_le_bytes());
+            self.set_base(time);
         }
+        let clock = self.clock();
         let own = self.move_before(own, to);
         let (code, value) = (Varint::of_time(time, self.base()), self.value_start(own));
         if code.bytes().len() == value - own.time {
@@ -190,6 +213,7 @@ impl Triples {
             encode(&mut bytes, field, &self.0.as_slice()[value..own.end], code);
             self.0.splice(own.range(), &bytes);
         }
+        self.set_clock(clock);
     }
 
     /// Takes a field out; false if it was not there.
@@ -200,11 +224,10 @@ impl Triples {
             .is_some()
     }
 
-    /// Takes out up to `most` fields whose time is up at `now_ms`.
-    pub(super) fn take_due(&mut self, now_ms: i64, most: usize, out: &mut Vec<Vec<u8>>) {
-        let is_due = |place: &Place| self.time(*place).is_some_and(|at| at <= now_ms);
+    /// Takes out up to `most` fields whose time is up.
+    pub(super) fn take_due(&mut self, most: usize, out: &mut Vec<Vec<u8>>) {
         let (before, mut end) = (out.len(), FIRST);
-        for place in self.places(FIRST).take_while(is_due).take(most) {
+        for place in self.places(FIRST).take(most.min(self.due())) {
             out.push(self.field(place).to_vec());
             end = place.end;
         }
@@ -214,7 +237,7 @@ impl Triples {
     /// Adds a field without a time.
     fn push(&mut self, field: &[u8], value: &[u8]) {
         self.write(self.0.len()..self.0.len(), field, value, None);
-        self.set_len(self.len() + 1);
+        self.set_header(COUNT, self.len() + 1);
     }
 
     fn write(&mut self, over: Range<usize>, field: &[u8], value: &[u8], time: Option<i64>) {
@@ -224,8 +247,10 @@ impl Triples {
     }
 
     fn take_out(&mut self, range: Range<usize>, count: usize) {
+        let clock = self.clock();
         self.0.splice(range, &[]);
-        self.set_len(self.len() - count);
+        self.set_header(COUNT, self.len() - count);
+        self.set_clock(clock);
     }
 
     /// Moves a field before the one that starts at `to`, or to the end; returns where it stands then.
@@ -241,18 +266,27 @@ impl Triples {
         Place::at(bytes, start)
     }
 
-    fn header<const N: usize>(&self, at: usize) -> [u8; N] {
+    fn header(&self, at: usize) -> usize {
         let bytes = self.0.as_slice()[at..].first_chunk();
-        *bytes.expect("a block begins with its header")
+        u32::from_le_bytes(*bytes.expect("a block begins with its header")) as usize
+    }
+
+    /// Counts fit, for a blob is shorter than 4 GiB; and any base will do.
+    fn set_header(&mut self, at: usize, number: usize) {
+        self.0.as_mut_slice()[at..][..4].copy_from_slice(&(number as u32).to_le_bytes());
     }
 
     fn base(&self) -> i64 {
-        i64::from_le_bytes(self.header(BASE))
+        (self.header(BASE) as i64) << BASE_SHIFT
     }
 
-    fn set_len(&mut self, len: usize) {
-        // A blob is shorter than 4 GiB.
-        self.0.as_mut_slice()[COUNT..BASE].copy_from_slice(&(len as u32).to_le_bytes());
+    fn set_base(&mut self, time: i64) {
+        self.set_header(BASE, (time >> BASE_SHIFT) as usize);
+    }
+
+    fn places_due(&self, now_ms: i64) -> impl Iterator<Item = Place> {
+        let is_due = move |place: &Place| self.time(*place).is_some_and(|at| at <= now_ms);
+        self.places(FIRST).take_while(is_due)
     }
 
     #[inline]

@@ -15,12 +15,17 @@ fn check(db: &Db) {
         assert!(is_known, "{}", entry.key().escape_ascii());
         let hash = db.tables.hash(entry.key());
         let slot = db.tables.slot_in(hash).unwrap_or(0);
-        assert!(noted.is_none_or(|time| db.timed.slots[&slot].contains(&(time, hash))));
+        let is_there = |time| {
+            db.timed.slots[&slot]
+                .iter_from(0)
+                .any(|known| known == (time, hash))
+        };
+        assert!(noted.is_none_or(is_there));
         count += usize::from(time.is_some());
         first = first.into_iter().chain(noted).min();
     }
     assert_eq!((db.timed_keys(), db.nearest_field_time()), (count, first));
-    let held: usize = db.timed.slots.values().map(BTreeSet::len).sum();
+    let held: usize = db.timed.slots.values().map(Tree::len).sum();
     assert_eq!((held, db.timed.order.len()), (count, db.timed.slots.len()));
 }
 

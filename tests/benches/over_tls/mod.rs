@@ -101,20 +101,20 @@ fn wait(authority: &Authority, runner: &Runner, rate: u32, groups: Groups) -> (D
     (waits[waits.len() * 99 / 100], per_second)
 }
 
-/// The median of what `measure` finds, for each server.
-fn medians<T: PartialOrd>(
-    runners: &[Runner],
-    measure: impl Fn(&Runner) -> T,
-) -> impl Iterator<Item = (&str, T)> {
-    let mut samples: Vec<Vec<T>> = runners.iter().map(|_| Vec::new()).collect();
+/// The median of what `measure` finds for each case, the cases in turn.
+fn medians<C, T: PartialOrd>(
+    cases: &[C],
+    measure: impl Fn(&C) -> T,
+) -> impl Iterator<Item = (&C, T)> {
+    let mut samples: Vec<Vec<T>> = cases.iter().map(|_| Vec::new()).collect();
     for _ in 0..ROUNDS {
-        for (runner, samples) in runners.iter().zip(&mut samples) {
-            samples.push(measure(runner));
+        for (case, samples) in cases.iter().zip(&mut samples) {
+            samples.push(measure(case));
         }
     }
-    runners.iter().zip(samples).map(|(runner, mut samples)| {
+    cases.iter().zip(samples).map(|(case, mut samples)| {
         samples.sort_by(|a, b| a.partial_cmp(b).expect("figures are numbers"));
-        (runner.name.as_str(), samples.swap_remove(ROUNDS / 2))
+        (case, samples.swap_remove(ROUNDS / 2))
     })
 }
 
@@ -122,15 +122,20 @@ fn medians<T: PartialOrd>(
 pub(crate) fn run(pinning: Pinning) -> String {
     let mut text = String::new();
     let authority = Authority::new();
-    for (rate, groups, kind) in [
+    let situations = [
         (0, CLASSIC, ""),
         (RATE, CLASSIC, "classic "),
         (RATE, POST_QUANTUM, "post-quantum "),
-    ] {
-        let runners = start(&authority, None);
-        for (name, (p99, had)) in medians(&runners, |runner| wait(&authority, runner, rate, groups))
-        {
-            text += &format!("{had:4} {kind}handshakes a second: p99 {p99:?}, {name}\n");
+    ];
+    // Rest and load by turns: the machine's own delays change from minute to minute.
+    for runner in start(&authority, None) {
+        let measure = |&(rate, groups, _): &_| wait(&authority, &runner, rate, groups);
+        for ((_, _, kind), (p99, had)) in medians(&situations, measure) {
+            text += &format!(
+                "{had:4} {kind}handshakes a second: p99 {p99:?}, {}
+",
+                runner.name
+            );
         }
     }
     let runners = start(&authority, pinning.server);
@@ -150,7 +155,7 @@ pub(crate) fn run(pinning: Pinning) -> String {
         ("set", "16", 500_000),
     ] {
         let measure = |runner: &Runner| cost(runner, &load, test, pipeline, requests);
-        for (name, cost) in medians(&runners, measure) {
+        for (Runner { name, .. }, cost) in medians(&runners, measure) {
             text += &format!(
                 "{test}, pipeline {pipeline:2}: {cost:6.2} us of processor time a request, {name}\n"
             );

@@ -1,7 +1,8 @@
 //! Configuration files as servers ship them: the lines that say something. Each starts a node.
 //!
 //! Those of Valkey 8.0 and 8.1 come from Debian's packages `valkey-server` 8.0.1 and 8.1.1 (BSD-3-Clause).
-//! That of Redis 7.2 comes from conda-forge's `redis-server` 7.2.11 (BSD-3-Clause); Valkey 7.2 is a fork of that version.
+//! That of Redis 7.2 comes from conda-forge's `redis-server` 7.2.11 (BSD-3-Clause). Valkey 7.2 has the same lines but
+//! for paths, and so has Debian's Valkey 9.1.2 those of 9.0.
 
 use super::process::{Directory, Node};
 

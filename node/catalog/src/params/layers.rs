@@ -5,11 +5,13 @@ use std::path::Path;
 
 use crate::params::conf::{self, ConfError, Directive, Place};
 use crate::params::orders::{self, AccountKind, Order};
-use crate::params::{ParamError, Params, TABLE};
+use crate::params::{Effect, ParamError, Params, TABLE};
 use crate::{CommandNames, Renames};
 
 /// What precedes the name of a parameter in the environment: `ALMANDINE_MAXMEMORY_POLICY`.
 pub const ENV_PREFIX: &str = "ALMANDINE_";
+/// What to do about a line, a variable or a flag that cannot be obeyed.
+const LEAVE_OUT: &str = "start without it";
 
 /// Parameters being put together, one layer over the other.
 #[derive(Debug)]
@@ -204,7 +206,10 @@ impl Layers {
         if outcome.is_ok() && ["requirepass", "requirepass-sha256"].contains(&param.name) {
             self.overrule_default_user();
         }
-        outcome.map_err(|error| error.to_string())
+        outcome.map_err(|error| match param.effect {
+            Effect::Refused(why) if error == ParamError::new(why) => format!("{why}; {LEAVE_OUT}"),
+            _ => error.to_string(),
+        })
     }
 
     /// A password that a later layer names is that of the default user, whatever a line of an earlier layer says.
@@ -281,7 +286,7 @@ fn is_service_link(name: &str, value: &str) -> bool {
         || (name == "port" && (value.starts_with("tcp://") || value.starts_with("udp://")))
 }
 
-/// Why there is no such parameter.
+/// That there is no such parameter, and what to do.
 fn unknown(name: &str) -> String {
     let foreign = name.chars().find(|character| !character.is_ascii());
     match (foreign, closest(name)) {
@@ -291,7 +296,10 @@ fn unknown(name: &str) -> String {
             u32::from(foreign)
         ),
         (None, Some(known)) => format!("{}; did you mean '{known}'?", ParamError::UNKNOWN),
-        (None, None) => ParamError::UNKNOWN.to_string(),
+        (None, None) => format!(
+            "{}; {LEAVE_OUT}: --help lists every parameter",
+            ParamError::UNKNOWN
+        ),
     }
 }
 
@@ -459,7 +467,15 @@ mod tests {
     fn a_wrong_line_says_why() {
         for (text, reason) in [
             ("maxmemry 1gb", "did you mean 'maxmemory'?"),
-            ("xyzzy 1", "Bad directive or wrong number of arguments"),
+            (
+                "xyzzy 1",
+                "Bad directive or wrong number of arguments; start without it: --help lists every parameter",
+            ),
+            (
+                "sentinel monitor a 127.0.0.1 6379 2",
+                "not in sentinel mode; start without it: nodes answer clients of Sentinel at their sentinel-port",
+            ),
+            ("rdma-port x", "argument couldn't be parsed into an integer"),
             ("port", "wrong number of arguments"),
             ("port 1 2", "wrong number of arguments"),
             (
@@ -479,7 +495,7 @@ mod tests {
             ),
             (
                 "tls-dh-params-file dh.pem",
-                "there are no Diffie-Hellman parameters",
+                "there are no Diffie-Hellman parameters; start without it",
             ),
         ] {
             let error = from_text(&format!("\n{text}")).unwrap_err();

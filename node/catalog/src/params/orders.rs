@@ -51,7 +51,9 @@ pub static ORDERS: &[(&str, Order)] = &[
     ("loadmodule-ex", Order::LoadModule),
     (
         "sentinel",
-        Order::Refused("sentinel directive while not in sentinel mode"),
+        Order::Refused(
+            "sentinel directive while not in sentinel mode; start without it: nodes answer clients of Sentinel at their sentinel-port",
+        ),
     ),
     ("list-max-ziplist-entries", PACKED_LISTS),
     ("list-max-ziplist-value", PACKED_LISTS),

@@ -7,7 +7,7 @@ use almandine_storage::aof::{Manifest, Requests, holds_request};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|file: &[u8]| {
-    memory::bounded(file, 10, || {
+    memory::bounded(file.len(), || {
         let mut requests = Requests::new(file, 0);
         while let Ok(Ok(unit)) = requests.next_unit() {
             assert!(unit.requests().all(|request| !request.is_empty()));

@@ -7,7 +7,7 @@ use almandine_cluster::frame::Frame;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
-    if let Ok(frame) = memory::bounded(bytes, 10, || Frame::from_bytes(bytes)) {
+    if let Ok(frame) = memory::bounded(bytes.len(), || Frame::from_bytes(bytes)) {
         assert_eq!(Frame::from_bytes(&frame.to_bytes()).as_ref(), Ok(&frame));
     }
 });

@@ -26,7 +26,7 @@ fn read(text: &[u8]) -> Option<Params> {
 }
 
 fuzz_target!(|text: &[u8]| {
-    let Some(params) = memory::bounded(text, 10, || read(text)) else { return };
+    let Some(params) = memory::bounded(text.len(), || read(text)) else { return };
     let text = decoded(text).expect("it was read");
     let again = read(&rewritten(&text, &params, &Accounts::NONE, Extent::Changed)).expect("what we write we can read");
     for param in TABLE.iter().filter(|param| param.effect == Effect::Works) {

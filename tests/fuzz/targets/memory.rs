@@ -13,15 +13,17 @@ static ALLOCATOR: Counting = Counting;
 
 /// What a reader may hold whatever it reads, bytes: its buffers.
 const ALWAYS: usize = 1 << 20;
+/// What it may hold for each byte of its input.
+const FACTOR: usize = 10;
 
-/// Runs `read`, which may hold `factor` bytes for each byte of the input.
-pub fn bounded<T>(input: &[u8], factor: usize, read: impl FnOnce() -> T) -> T {
+/// Runs `read`, whose input has `len` bytes.
+pub fn bounded<T>(len: usize, read: impl FnOnce() -> T) -> T {
     let before = HELD.load(Relaxed);
     PEAK.store(before, Relaxed);
     let result = read();
     let held = PEAK.load(Relaxed).saturating_sub(before);
-    let most = ALWAYS + factor * input.len();
-    assert!(held <= most, "{held} bytes were held for an input of {}", input.len());
+    let most = ALWAYS + FACTOR * len;
+    assert!(held <= most, "{held} bytes were held for an input of {len}");
     result
 }
 

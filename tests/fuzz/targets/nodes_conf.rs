@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|file: &[u8]| {
     let Ok(text) = std::str::from_utf8(file) else { return };
-    let read = memory::bounded(file, 10, || read(text));
+    let read = memory::bounded(file.len(), || read(text));
     if let Ok(Found::Foreign(known)) = read {
         assert!(known.nodes.contains_key(&known.myself));
     }

@@ -1,18 +1,16 @@
 //! Arguments of RESTORE. What is read is written again, and read again as the same value.
 #![no_main]
 
+mod compressed;
 mod memory;
 
 use almandine_storage::rdb::{Compression, Verify, dump, restore};
 use almandine_storage::{Rng, Thresholds, Value};
 use libfuzzer_sys::fuzz_target;
 
-/// See `snapshots.rs`.
-const FACTOR: usize = 100;
-
 fuzz_target!(|payload: &[u8]| {
     let (limits, mut rng) = (Thresholds::default(), Rng::new(1));
-    let read = memory::bounded(payload, FACTOR, || restore(payload, &limits, &mut rng, Verify::No));
+    let read = memory::bounded(compressed::unpacked_len(payload), || restore(payload, &limits, &mut rng, Verify::No));
     let Ok(value) = read else { return };
     let written = |value: &Value| {
         let mut bytes = Vec::new();

@@ -35,7 +35,7 @@ fuzz_target!(|input: &[u8]| {
     let Some((&cut, stream)) = input.split_first() else {
         return;
     };
-    let whole = memory::bounded(stream, 10, || read([stream, b""]));
+    let whole = memory::bounded(stream.len(), || read([stream, b""]));
     let (head, tail) = stream.split_at(usize::from(cut).min(stream.len()));
     assert_eq!(read([head, tail]), whole);
 });

@@ -194,3 +194,14 @@ fn a_backup_can_be_aborted_at_any_moment() {
     let files = || fs::read_dir(node.dir().join("appendonlydir")).map_or(0, Iterator::count);
     assert!(wait_until(PATIENCE, || files() == 0), "{} remain", files());
 }
+
+#[test]
+fn a_rewrite_that_waits_for_a_backup_is_made_when_that_is_aborted() {
+    let node = TestNode::start_with(&["--appendonly", "no"]);
+    let mut client = node.client();
+    ok(&mut client, "BACKUP START");
+    until(&mut client, "incrementing");
+    pipeline(&mut client, &["BGREWRITEAOF", "BACKUP ABORT"]);
+    let base = node.dir().join("appendonlydir/appendonly.aof.1.base.rdb");
+    assert!(wait_until(PATIENCE, || base.exists()));
+}

@@ -2,7 +2,7 @@
 
 use super::Shared;
 use super::fields::{Fields, Value};
-use crate::node::saving::{Job, State};
+use crate::node::saving::{Job, Stage, State};
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -75,13 +75,17 @@ impl Persistence {
     /// Of the append-only file.
     fn log_fields(&self, to: &mut dyn Fields) {
         let State { rewrite, log, .. } = &self.state;
+        let is_backup_late = self.state.backup.stage == Stage::Pending && rewrite.began.is_none();
         to.numbers(&[
             ("aof_enabled", u64::from(log.is_some())),
             (
                 "aof_rewrite_in_progress",
                 u64::from(rewrite.began.is_some()),
             ),
-            ("aof_rewrite_scheduled", u64::from(rewrite.is_late())),
+            (
+                "aof_rewrite_scheduled",
+                u64::from(rewrite.is_late() || is_backup_late),
+            ),
         ]);
         to.field("aof_last_rewrite_time_sec", last(rewrite));
         to.field("aof_current_rewrite_time_sec", current(rewrite));

@@ -28,16 +28,20 @@ const BORROWED: &str = "backup.aof";
 const FAILED: &[u8] = b"-ERR The backup has failed, BACKUP STATUS says why\r\n";
 
 impl Persistence {
-    pub(super) fn begin_backup(&mut self) {
-        if self.stage() != Stage::Pending {
-            // It was aborted already, or a rewrite that began meanwhile serves it.
-            return;
+    /// Begins the snapshot of a backup that waits for one; false if none does. Its stage alone says so: a rewrite that was
+    /// scheduled for it could outlast an ABORT, and would leave files from which a later start reads.
+    pub(super) fn begin_backup(&mut self) -> bool {
+        if !self.move_on(Stage::Pending, Stage::Snapshotting, Vec::new()) {
+            return false;
         }
         if !self.has_borrowed_log() {
             self.remove_borrowed_files();
         }
-        self.node.saving.lock().rewrite.is_scheduled = true;
-        self.look_after_files();
+        self.begin_snapshot(Reason::Rewrite(self.base_form()));
+        if let Some(running) = &mut self.saves.running {
+            running.is_for_backup = true;
+        }
+        true
     }
 
     /// The snapshot of the backup is the new base.
@@ -185,10 +189,10 @@ impl Persistence {
         self.remove_files();
         // Only ABORT leaves it so, and then nobody needs what was begun for it.
         if self.stage() == Stage::Failed && !self.node.params().appendonly {
-            self.node.saving.lock().rewrite.is_scheduled = false;
-            let running = self.saves.running.as_ref();
-            match running.map(|running| running.reason) {
-                Some(Reason::Rewrite(_)) => self.give_up_snapshot(),
+            match &self.saves.running {
+                Some(running) if running.is_for_backup => self.give_up_snapshot(),
+                // That of BGREWRITEAOF, which goes on.
+                Some(running) if matches!(running.reason, Reason::Rewrite(_)) => {}
                 _ => self.release_log(),
             }
         }

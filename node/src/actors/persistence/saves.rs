@@ -7,7 +7,6 @@ use std::time::Duration;
 use actix::{Context, Handler, Recipient};
 use almandine_engine::node::Cause;
 use almandine_engine::node::orders::FileOrder;
-use almandine_engine::node::saving::Stage;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::shard::snapshot::Purpose;
 use almandine_storage::aof::BaseForm;
@@ -58,11 +57,11 @@ pub(super) enum Reason {
 }
 
 impl Persistence {
-    /// Save points, and what was scheduled. Called every [`LOOK`].
+    /// Backups, save points, and what was scheduled. Called every [`LOOK`].
     pub(super) fn look_after_files(&mut self) {
         self.follow_appendonly();
         self.remove_old_backup();
-        if self.saves.running.is_some() {
+        if self.saves.running.is_some() || self.begin_backup() {
             return;
         }
         let (rewrites, saves, is_backed_up) = {
@@ -89,13 +88,6 @@ impl Persistence {
         let Some(files) = self.snapshot_files.clone() else {
             return;
         };
-        let mut state = self.node.saving.lock();
-        let is_for_backup =
-            matches!(reason, Reason::Rewrite(_)) && state.backup.stage == Stage::Pending;
-        if is_for_backup {
-            state.backup.stage = Stage::Snapshotting;
-        }
-        drop(state);
         let (id, params) = (self.node.next_snapshot(), self.node.params());
         let order = match reason {
             Reason::Rewrite(form) => match self.base_order(id, form) {
@@ -127,7 +119,7 @@ impl Persistence {
             reason,
             temporary: order.temporary.clone(),
             is_given_up: false,
-            is_for_backup,
+            is_for_backup: false,
         });
         files.do_send(order);
     }
@@ -214,7 +206,7 @@ impl Handler<CarryOut> for PersistenceActor {
                 me.write_down();
                 me.shard.do_send(ReloadLog { client });
             }
-            FileOrder::BeginBackup => me.begin_backup(),
+            FileOrder::BeginBackup => me.look_after_files(),
             FileOrder::SealBackup { client } => me.begin_sealing(client),
             FileOrder::RemoveBackup { client } => me.remove_backup(client),
             FileOrder::Save { client } if me.saves.running.is_some() => {

@@ -358,6 +358,7 @@ impl Bootstrap {
                 Body::Dataset { hello, .. } if is_contained(machine, data, &greeting.frame) => {
                     effects.push(Effect::Forward(machine::Event::Join {
                         via: greeting.frame.from,
+                        cluster: greeting.frame.cluster,
                         address: hello.address.clone(),
                         seen: greeting.seen,
                     }));

@@ -52,7 +52,7 @@ impl Machine {
         self.identity.superior = Some(line);
         self.identity.join += 1;
         self.identity.joining = Some(joining);
-        self.join_age = 0;
+        self.join_attempt = super::JoinAttempt::default();
         self.engine.stand_back();
         self.farewell = None;
         self.wanted.clear();

@@ -25,6 +25,8 @@ use crate::topology::{Address, Applied, RaftId, Role};
 
 /// Ticks for which a node asks to be taken in before it would ask others (30 s).
 const LOYALTY: u32 = 1200;
+/// Ticks for which a node asks one sponsor before it turns to another member of the same cluster (1 s).
+const SPONSOR_TIMEOUT: u32 = 40;
 /// Ticks for which MEET waits once the other node has replied (20 s). Admissions are serial, and slow on a busy machine.
 const ADMISSION: u32 = 800;
 /// Clients whose MEET waits.
@@ -45,6 +47,15 @@ impl Meeting {
     fn is_late(&self) -> bool {
         self.age >= self.node.map_or(PATIENCE, |_| ADMISSION)
     }
+}
+
+/// The part of a request to join that is not persisted; [`Identity::joining`] has the rest.
+#[derive(Debug, Default)]
+pub(super) struct JoinAttempt {
+    /// Ticks since the attempt started.
+    age: u32,
+    /// The sponsor's cluster, if the attempt started with a greeting.
+    cluster: Option<ClusterId>,
 }
 
 /// Who joins whom.
@@ -135,6 +146,7 @@ impl Machine {
     ) {
         self.note_seen(from, hello.you);
         self.note_who_answers(from, &hello, seen);
+        self.replace_sponsor(cluster, sponsor(from, &hello.address, seen));
         if let Some(obstacle) = self.obstacle(cluster, &hello, self.holds_keys) {
             self.refuse(from, &Refusal::Incompatible(obstacle));
         }
@@ -152,7 +164,7 @@ impl Machine {
             (Some(_), false) => Some(group::judge(us, them)),
         };
         match judgement {
-            Some(JoinDirection::WeJoin) => self.begin_joining(from, &hello.address, seen),
+            Some(JoinDirection::WeJoin) => self.begin_joining(from, cluster, &hello.address, seen),
             // Only an operator's MEET starts a merge. A reused address must not.
             Some(JoinDirection::Neither)
                 if self.meetings.iter().any(|it| it.node == Some(from)) =>
@@ -190,15 +202,30 @@ impl Machine {
         }
     }
 
-    pub(super) fn begin_joining(&mut self, by: NodeId, address: &Address, seen: Option<IpAddr>) {
+    pub(super) fn begin_joining(
+        &mut self,
+        by: NodeId,
+        cluster: ClusterId,
+        address: &Address,
+        seen: Option<IpAddr>,
+    ) {
         // Where it has asked it may be counted in already: it goes elsewhere only if nothing comes of that.
-        let asks = self.identity.joining.is_some() && self.join_age < LOYALTY;
+        let asks = self.identity.joining.is_some() && self.join_attempt.age < LOYALTY;
         if !asks && self.may_begin_joining() && (self.is_alone() || self.is_adopting()) {
-            let address = Address {
-                ip: address.ip.or(seen),
-                ..address.clone()
-            };
-            self.persist_joining(Joining { by, address });
+            self.persist_joining(sponsor(by, address, seen));
+            self.join_attempt.cluster = Some(cluster);
+        }
+    }
+
+    /// Continues a stalled join through another member, because the sponsor may have died. Both forward the request to the same
+    /// Raft leader, so the join number stays.
+    fn replace_sponsor(&mut self, cluster: ClusterId, member: Joining) {
+        let attempt = &self.join_attempt;
+        if attempt.cluster == Some(cluster)
+            && attempt.age >= SPONSOR_TIMEOUT
+            && let Some(sponsor) = &mut self.identity.joining
+        {
+            *sponsor = member;
         }
     }
 
@@ -210,7 +237,7 @@ impl Machine {
     pub(super) fn persist_joining(&mut self, joining: Joining) {
         self.identity.join += 1;
         self.identity.joining = Some(joining);
-        self.join_age = 0;
+        self.join_attempt = JoinAttempt::default();
         if self.is_adopting() {
             // It has had no part in any log, so a number may be used again.
             return;
@@ -364,12 +391,12 @@ impl Machine {
         let Some(joining) = self.identity.joining.clone() else {
             return;
         };
-        let due = match self.join_age.is_multiple_of(AGAIN) {
+        let due = match self.join_attempt.age.is_multiple_of(AGAIN) {
             true if self.is_merging() => self.advance_merge(&joining),
             is_due => is_due.then_some(joining),
         };
         if let Some(joining) = due {
-            let turn = self.join_age / AGAIN;
+            let turn = self.join_attempt.age / AGAIN;
             let (by, address) = (joining.by, Some(joining.address));
             let elsewhere = self.somebody(turn / 2).filter(|_| self.is_superseded());
             // Who has told of a higher line may be gone by now; others may be in it.
@@ -380,7 +407,7 @@ impl Machine {
             let (applicant, line) = (self.applicant(), self.identity.superior);
             self.send_to(to, address, Body::Join { applicant, line });
         }
-        self.join_age = self.join_age.wrapping_add(1);
+        self.join_attempt.age = self.join_attempt.age.wrapping_add(1);
     }
 
     /// Whoever is in the same cluster now has been met.
@@ -402,6 +429,14 @@ impl Machine {
             self.answer(client, Ok(Applied::Done));
         }
     }
+}
+
+fn sponsor(by: NodeId, address: &Address, seen: Option<IpAddr>) -> Joining {
+    let address = Address {
+        ip: address.ip.or(seen),
+        ..address.clone()
+    };
+    Joining { by, address }
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ use self::confirm::Confirming;
 use self::force::{Forced, Forcing};
 use self::freshness::Freshness;
 use self::leave::Resetting;
-use self::meet::{JoinDirection, Meeting};
+use self::meet::{JoinAttempt, JoinDirection, Meeting};
 use self::merge::MergeProgress;
 use self::pace::TickRate;
 pub use self::standing::Voters;
@@ -120,6 +120,7 @@ pub enum Event {
     /// Join the group of this node, whose history contains all local data.
     Join {
         via: NodeId,
+        cluster: ClusterId,
         address: Address,
         seen: Option<IpAddr>,
     },
@@ -210,8 +211,7 @@ pub struct Machine {
     farewell: Option<u32>,
     /// Ticks without a word of the log.
     lost: u32,
-    /// Ticks since the node wants to be taken in.
-    join_age: u32,
+    join_attempt: JoinAttempt,
     /// Ticks since those who have not taken their place were told of it.
     welcome_age: u32,
     /// A client that waits for the end of its CLUSTER RESET.
@@ -326,7 +326,7 @@ impl Machine {
             leaderless: 0,
             farewell: None,
             lost: 0,
-            join_age: 0,
+            join_attempt: JoinAttempt::default(),
             welcome_age: 0,
             resetting: None,
             follows: false,
@@ -432,7 +432,12 @@ impl Machine {
             Event::Zone { node, zone } => drop(self.zones.insert(node, zone)),
             Event::FoundItself => self.found_itself(),
             Event::HoldsKeys(holds_keys) => self.holds_keys = holds_keys,
-            Event::Join { via, address, seen } => self.begin_joining(via, &address, seen),
+            Event::Join {
+                via,
+                cluster,
+                address,
+                seen,
+            } => self.begin_joining(via, cluster, &address, seen),
             Event::Synced(lineage) => self.notes.provenance = Provenance::Synced(lineage),
         }
     }

@@ -115,3 +115,16 @@ fn a_node_that_was_let_go_has_a_copy_and_owns_nothing() {
     net.tick(80);
     assert_eq!(primary(&net, replica), node(leads));
 }
+
+#[test]
+fn a_join_continues_through_another_member_when_the_sponsor_dies() {
+    let mut net = group(4);
+    net.meet(2, 1).unwrap();
+    net.meet(3, 1).unwrap();
+    net.tick(80);
+    net.down.insert(node(1));
+    net.deliver(node(1), node(4), net.machine(1).invitation(HERE));
+    assert!(net.machine(4).identity().joining.is_some());
+    net.tick(80);
+    assert_eq!(net.meet(4, 2), Ok(Applied::Done));
+}

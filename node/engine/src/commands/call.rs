@@ -1,4 +1,4 @@
-//! What a handler is given.
+//! The context passed to a command handler.
 
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, Fault};
@@ -14,25 +14,26 @@ use crate::others::wait::{Nothing, Wait};
 use crate::scripting::{Program, Scripting};
 use crate::stats::Stats;
 
-/// `Ok` = the reply is written (or the client waits, see [`Call::wait`]). An `Err` takes back what was written.
+/// The result of a handler. `Ok` means that the reply was written or the client is blocked (see [`Call::wait`]). `Err`
+/// discards any partial reply.
 pub type Outcome = Result<(), Fault>;
 
 /// One command being executed. The fields are separate borrows, so a handler may hold a value of `dbs` while it writes
 /// into `reply`.
 pub struct Call<'a> {
-    /// The table entry; of a subcommand, its own.
+    /// The table entry of the command or subcommand.
     pub command: &'static Command,
-    /// The request.
+    /// The arguments, starting with the command name.
     pub args: Args<'a>,
-    /// Where the answer goes.
+    /// The reply writer.
     pub reply: Reply<'a>,
     /// All databases of the shard.
     pub dbs: &'a mut Databases,
-    /// The number of the session's database when the command began.
+    /// The session's database index at the start of the command.
     pub db: usize,
-    /// What this command changes: for the journal, watchers and keyspace notifications.
+    /// Records changes for the journal, WATCH and keyspace notifications.
     pub changes: &'a mut Changes,
-    /// Where collections leave their packed form.
+    /// Size limits of the compact collection encodings.
     pub thresholds: &'a Thresholds,
     /// Unix time in milliseconds, the same for the whole batch.
     pub now_ms: i64,
@@ -40,7 +41,7 @@ pub struct Call<'a> {
     pub rng: &'a mut Rng,
     /// Set by [`Call::wait`].
     pub waiting: &'a mut Option<Wait>,
-    /// What this command consists of: the shard runs it when the handler has returned.
+    /// A script or transaction for the shard to run after the handler returns.
     pub program: &'a mut Option<Program>,
     /// Whether EXEC or a script runs this command.
     pub in_exec: bool,
@@ -48,26 +49,27 @@ pub struct Call<'a> {
     pub session: &'a mut Session,
     /// Scripts and functions.
     pub scripting: &'a mut Scripting,
-    /// What it may use beyond its shard and its client.
+    /// Node-wide services.
     pub services: Services<'a>,
-    /// The parameters as they stood when the batch began.
+    /// The configuration at the start of the batch.
     pub params: &'a Params,
-    /// What other clients are in the middle of, and what they are told.
+    /// Blocked clients, watched keys, subscriptions and pending messages to other clients.
     pub others: &'a mut OtherClients,
-    /// The cluster, and what this command wants of it.
+    /// The cluster view and the changes requested by this command.
     pub cluster: &'a mut ClusterState,
-    /// What is counted.
+    /// The shard's statistics.
     pub stats: &'a mut Stats,
 }
 
 impl<'a> Call<'a> {
-    /// The session's database. Borrows all of `self`; write `&mut self.dbs[self.db]` to go on using the other fields.
+    /// Returns the session's database. Borrows all of `self`; use `&mut self.dbs[self.db]` to keep access to the other
+    /// fields.
     pub fn db(&mut self) -> &mut Db {
         &mut self.dbs[self.db]
     }
 
-    /// Calls `each` with every key of the session's database from argument `first` on, `step` apart. Many
-    /// of them are prefetched at once: misses that overlap cost little.
+    /// Calls `each` for the keys at arguments `first`, `first + step`, and so on. Keys are prefetched in groups so that
+    /// their cache misses overlap.
     pub fn for_keys(
         &mut self,
         first: usize,
@@ -91,7 +93,7 @@ impl<'a> Call<'a> {
         self.dbs.forget_hash(db);
     }
 
-    /// The number of a database in argument `i`.
+    /// Parses argument `i` as a database index.
     pub fn database(&self, i: usize) -> Result<usize, Fault> {
         let index = i32::try_from(self.args.integer(i)?).map_err(|_| Fault::NOT_INT32)?;
         let db = usize::try_from(index)
@@ -100,8 +102,10 @@ impl<'a> Call<'a> {
         db.ok_or(Fault::DB_OUT_OF_RANGE)
     }
 
-    /// The client waits until one of `keys` is made or the time is up; then the handler runs again from its start. Write
-    /// no reply. Inside a transaction nothing waits.
+    /// Blocks the client until one of the awaited keys is ready, which reruns the handler, or until the timeout. The
+    /// handler must not write a reply.
+    ///
+    /// Inside a transaction or script, replies with null instead of blocking.
     pub fn wait(&mut self, wait: Wait) -> Outcome {
         if self.in_exec {
             match wait.in_exec {

@@ -1,4 +1,4 @@
-//! CONFIG: parameters are read, changed and written into the configuration file.
+//! CONFIG: gets and sets parameters and rewrites the configuration file.
 
 use almandine_catalog::Fault;
 use almandine_catalog::params::{Change, Param, Params, TABLE, rewrite as conf};
@@ -11,7 +11,7 @@ use crate::acl::file;
 use crate::commands::table;
 use crate::process::open_files;
 
-/// CONFIG GET pattern... A name without a pattern is answered in the spelling of the request, as Redis does.
+/// Handles CONFIG GET. As in Redis, a name without wildcards is echoed as the client spelled it.
 pub fn get(call: &mut Call<'_>) -> Outcome {
     let params = call.services.latest_params();
     let mut found: Vec<(&str, &[u8], &Param)> = Vec::new();
@@ -37,7 +37,7 @@ pub fn get(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// CONFIG SET name value [name value...]: all or none. Until values are read, errors spell a name as the request does.
+/// Handles CONFIG SET atomically. Errors detected before values are parsed use the client's spelling of the name.
 pub fn set(call: &mut Call<'_>) -> Outcome {
     if !call.args.len().is_multiple_of(2) {
         return Err(Fault::SYNTAX);
@@ -110,7 +110,7 @@ pub fn set(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Locks the files that the node writes under the parameters `after`, of which those in `changed` are new.
+/// Locks the data files named by the new configuration `after`. `changed` lists the modified parameters.
 fn switch_files(call: &Call<'_>, after: &Params, changed: &[String]) -> Outcome {
     let first_of = |names: &[&str]| changed.iter().find(|name| names.contains(&name.as_str()));
     if let Some(name) = first_of(&["dir", "dbfilename"])
@@ -131,7 +131,7 @@ fn switch_files(call: &Call<'_>, after: &Params, changed: &[String]) -> Outcome 
     }
 }
 
-/// CONFIG REWRITE. The disk is waited for, as in Redis: an operator who reads OK may pull the plug.
+/// Handles CONFIG REWRITE. Blocks until the file is on disk, as in Redis, so that OK means it survives a power loss.
 pub fn rewrite(call: &mut Call<'_>) -> Outcome {
     let Some(path) = &call.services.origin().config_file else {
         return Err(Fault::new(
@@ -188,7 +188,7 @@ pub fn help_text(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Parameters that this client may not change now.
+/// Rejects a parameter that is immutable, or protected from this client.
 fn refuse_fixed(call: &Call<'_>, param: &Param, name: &str) -> Outcome {
     let permission = call.params.enable_protected_configs;
     match param.change {

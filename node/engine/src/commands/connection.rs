@@ -1,4 +1,4 @@
-//! The connection commands: who is there, in which version and database, and when it ends.
+//! Connection commands: authentication, protocol negotiation, database selection, PING, RESET and QUIT.
 
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Acl, Deprecated, Fault, Flags, Group, Note, Secrets, Traits};
@@ -26,7 +26,7 @@ fn auth(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// AUTH and HELLO AUTH.
+/// Authenticates the session, for AUTH and HELLO AUTH.
 fn log_in(call: &mut Call<'_>, name: &[u8], password: &[u8]) -> Result<(), Fault> {
     let acl = call.services.accounts().acl();
     let Some(user) = acl.log_in(name, password) else {
@@ -40,7 +40,7 @@ fn log_in(call: &mut Call<'_>, name: &[u8], password: &[u8]) -> Result<(), Fault
     Ok(())
 }
 
-/// Somebody could not log in: that is counted and written down, without the password.
+/// Counts a failed authentication and adds it to the ACL log, without the password.
 #[cold]
 fn note_stranger(call: &Call<'_>, name: &[u8]) {
     let bytes = call.args.from(0).map(<[u8]>::len).sum();
@@ -64,7 +64,7 @@ fn note_stranger(call: &Call<'_>, name: &[u8]) {
         .refused(event, call.params.acllog_max_len);
 }
 
-/// Nothing is changed unless every option is right.
+/// Handles HELLO. Changes nothing unless all options are valid.
 fn hello(call: &mut Call<'_>) -> Outcome {
     let args = call.args;
     let version = match args.get(1) {
@@ -117,7 +117,7 @@ fn hello(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Switches the version of the protocol; this reply is the first in it.
+/// Switches the protocol version, starting with the current reply.
 fn speak(call: &mut Call<'_>, version: Version) {
     call.session.version = version;
     call.session.client.profile().resp = version.number();
@@ -128,7 +128,7 @@ fn speak(call: &mut Call<'_>, version: Version) {
     call.reply.set_version(version);
 }
 
-/// Clients choose features by these fields: we are a Redis to them.
+/// Writes the HELLO reply. It identifies the server as Redis because clients select features by these fields.
 fn introduce(call: &mut Call<'_>) {
     let (id, version) = (call.session.id() as i64, call.session.version);
     let has_role = call.services.mode().has_role();
@@ -186,7 +186,7 @@ fn quit(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The connection is as if it had just been accepted, but for its id and what library it is.
+/// Restores the state of a new connection, keeping only the client ID and the library name and version.
 fn reset(call: &mut Call<'_>) -> Outcome {
     call.session.transaction = None;
     super::transactions::forget_watched(call);
@@ -238,7 +238,6 @@ fn select(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The entries of this family.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "auth",

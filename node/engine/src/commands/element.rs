@@ -1,9 +1,9 @@
-//! What storage lends, as it goes over the wire.
+//! Encodes elements borrowed from storage as RESP replies.
 
 use almandine_protocol::Reply;
 use almandine_storage::StrRef;
 
-/// A string, member, field or value as a bulk string.
+/// Writes a string, member, field or value as a bulk string.
 #[inline]
 pub fn bulk(reply: &mut Reply<'_>, element: StrRef<'_>) {
     match element {
@@ -12,7 +12,7 @@ pub fn bulk(reply: &mut Reply<'_>, element: StrRef<'_>) {
     }
 }
 
-/// The same, or null where there is nothing.
+/// Writes an element as a bulk string, or null for `None`.
 #[inline]
 pub fn bulk_or_null(reply: &mut Reply<'_>, element: Option<StrRef<'_>>) {
     match element {

@@ -1,8 +1,8 @@
-//! Times of expiry as options of commands: EX, PX, EXAT, PXAT, and the arithmetic behind EXPIRE.
+//! Parses the expiry options EX, PX, EXAT and PXAT and converts them to Unix time.
 
 use almandine_catalog::{Args, Fault};
 
-/// The unit and the origin of a time.
+/// The unit of an expiry argument and whether it is relative or absolute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
     /// EX
@@ -16,7 +16,7 @@ pub(super) enum Form {
 }
 
 impl Form {
-    /// The option at argument `i`, in any letter case.
+    /// Parses the option at argument `i`, ignoring case.
     pub(super) fn parse(args: Args<'_>, i: usize) -> Option<Form> {
         let forms = [
             ("ex", Form::Seconds),
@@ -30,12 +30,12 @@ impl Form {
             .map(|(_, form)| form)
     }
 
-    /// Whether it counts from the Epoch.
+    /// Returns whether the value is a Unix timestamp.
     pub(super) fn is_absolute(self) -> bool {
         matches!(self, Form::UnixSeconds | Form::UnixMillis)
     }
 
-    /// Unix time in milliseconds; none if it does not fit.
+    /// Converts `value` to Unix time in milliseconds, or returns `None` on overflow.
     pub(super) fn unix_ms(self, value: i64, now_ms: i64) -> Option<i64> {
         let millis = match self {
             Form::Seconds | Form::UnixSeconds => value.checked_mul(1000)?,
@@ -49,7 +49,7 @@ impl Form {
     }
 }
 
-/// The time in argument `i`: a positive integer that fits, as `command` wants it.
+/// Parses argument `i` as a positive expiry and returns it in Unix milliseconds. `command` is used in the error text.
 pub(super) fn positive(
     args: Args<'_>,
     i: usize,

@@ -1,5 +1,7 @@
-//! Seeded fuzz of the argument parsers: every table entry gets arguments that are nearly right. Nothing may panic, and every
-//! reply is whole. `FUZZ_INPUTS` says how many requests there are, `FUZZ_SEED` with which seed they begin.
+//! Seeded fuzzing of the argument parsers with nearly valid requests for every command. No handler may panic or write
+//! an incomplete reply.
+//!
+//! `FUZZ_INPUTS` sets the number of requests and `FUZZ_SEED` the first seed.
 
 use almandine_catalog::databases::{self, Database};
 use almandine_catalog::docs::{self, Argument, Kind};
@@ -11,16 +13,17 @@ use super::testing::Bench;
 use super::{Command, table};
 use crate::cluster::testing::cluster_view;
 
-/// Requests on one keyspace before it is laid anew.
+/// Number of requests before the keyspace is rebuilt.
 const REQUESTS_PER_KEYSPACE: u64 = 300;
 
-/// They end the process or let it sleep, as they should, or have no arguments and take long.
+/// Commands that exit or sleep by design, or are slow and take no arguments.
 const LEFT_OUT: &[&str] = &["debug", "pfselftest", "shutdown"];
 
-/// They change keys that they only read: EXEC removes what is watched and over, PFCOUNT remembers what it has counted.
+/// Commands that modify keys they do not declare as written: EXEC deletes expired watched keys and PFCOUNT caches its
+/// result.
 const UNASKED: &[&str] = &["exec", "pfcount"];
 
-/// Numbers at the edges of what some parser takes; none asks for gigabytes.
+/// Boundary values for the parsers. None causes a huge allocation.
 const NUMBERS: &[&str] = &[
     "0",
     "1",
@@ -98,7 +101,7 @@ const WORDS: &[&[u8]] = &[
     b"default",
     b"127.0.0.1:1",
     b"127.0.0.1",
-    // Nodes of the cluster.
+    // Node IDs in the test cluster.
     b"0101010101010101010101010101010101010101",
     b"0202020202020202020202020202020202020202",
     b"0404040404040404040404040404040404040404",
@@ -113,7 +116,7 @@ const WORDS: &[&[u8]] = &[
     b"i64",
     b"#1",
     b"return 1",
-    // The digest of that.
+    // SHA1 of `return 1`.
     b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db",
 ];
 const LIBRARY: &[u8] =
@@ -159,7 +162,8 @@ const KEYS: &[&str] = &[
     "absent",
 ];
 
-/// A keyspace, by turns of either layout, and of a primary or a replica in a cluster.
+/// Builds a populated fixture. The seed selects the table layout and whether the node is standalone, a primary or a
+/// replica.
 fn lay(seed: u64) -> Bench {
     let mut bench = match seed % 4 {
         0 => Bench::by_slot(),
@@ -190,7 +194,7 @@ fn lay(seed: u64) -> Bench {
     bench
 }
 
-/// The words that an entry knows.
+/// Collects the keywords in an argument tree.
 fn tokens(arguments: &[Argument], found: &mut Vec<&'static str>) {
     for argument in arguments {
         found.extend(argument.token);
@@ -201,7 +205,7 @@ fn tokens(arguments: &[Argument], found: &mut Vec<&'static str>) {
 struct Target {
     command: &'static Command,
     arguments: Vec<Argument>,
-    /// All words that the arguments know.
+    /// All keywords that the command accepts.
     tokens: Vec<&'static str>,
 }
 
@@ -223,7 +227,7 @@ fn targets() -> Vec<Target> {
         .collect()
 }
 
-/// A request for the target: right, nearly right, or altogether wrong.
+/// Generates a valid, nearly valid or random request for `target`.
 fn request(target: &Target, rng: &mut Rng) -> Vec<Vec<u8>> {
     let name = target.command.name.split('|');
     let mut words: Vec<Vec<u8>> = name.map(|word| word.as_bytes().to_vec()).collect();
@@ -246,7 +250,7 @@ fn request(target: &Target, rng: &mut Rng) -> Vec<Vec<u8>> {
     words
 }
 
-/// Appends what the synopsis demands.
+/// Appends random arguments that follow the synopsis.
 fn speak(arguments: &[Argument], rng: &mut Rng, words: &mut Vec<Vec<u8>>) {
     for argument in arguments {
         if argument.optional && rng.below(2) == 0 {
@@ -305,7 +309,7 @@ fn pick(words: &[&str], rng: &mut Rng) -> Vec<u8> {
     words[rng.below(words.len())].as_bytes().to_vec()
 }
 
-/// The bytes behind the value that `reply` begins with.
+/// Skips the first RESP value in `reply` and returns the remaining bytes.
 fn behind_value(reply: &[u8]) -> Option<&[u8]> {
     let end = reply.windows(2).position(|two| two == b"\r\n")?;
     let (line, mut rest) = (&reply[1..end], &reply[end + 2..]);
@@ -329,7 +333,7 @@ fn behind_value(reply: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Whether these are whole replies and nothing else; none at all is right for a command that waits.
+/// Returns whether `reply` consists only of complete RESP values. It is empty if the command blocked.
 fn is_whole(mut reply: &[u8]) -> bool {
     while !reply.is_empty() {
         match behind_value(reply) {
@@ -340,8 +344,8 @@ fn is_whole(mut reply: &[u8]) -> bool {
     true
 }
 
-/// What a request may change by what rules of users go by: keys that the table shows as written, in databases that the request
-/// names.
+/// Returns a predicate for the keys that ACL checks assume the request may modify: those declared as written, in the
+/// databases it accesses.
 fn changeable(words: &[Vec<u8>], selected: usize) -> impl Fn(usize, &[u8]) -> bool {
     const WRITTEN: KeyFlags = KeyFlags::INSERT
         .union(KeyFlags::UPDATE)
@@ -353,7 +357,7 @@ fn changeable(words: &[Vec<u8>], selected: usize) -> impl Fn(usize, &[u8]) -> bo
         let (command, args) = (table::entry(id), request.args());
         if index::check_arity(command, args.len()).is_ok() {
             has_keys = keys::has_keys(command);
-            // Nothing may be changed where the keys are not clear.
+            // If key extraction fails, no key may be modified.
             let _ = keys::each(command, args, |key| {
                 if key.flags.intersects(WRITTEN) {
                     written.push(args.at(key.at).to_vec());
@@ -427,7 +431,8 @@ fn no_arguments_break_a_handler() {
         .zip(&accepted)
         .filter(|(_, accepted)| **accepted == 0);
     let never: Vec<&str> = never.map(|(target, _)| target.command.name).collect();
-    // Some want what cannot be made up: a payload with its checksum, the digest of a script, an event of the past.
+    // Some commands need input that the generator cannot produce: a checksummed payload, a script digest or a past
+    // event.
     assert!(
         never.len() * 12 < targets.len(),
         "nothing was right for {never:?}"

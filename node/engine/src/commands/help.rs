@@ -1,8 +1,9 @@
-//! The answer of HELP, the same form for every container.
+//! Formats the HELP reply of container commands.
 
 use almandine_protocol::Reply;
 
-/// Subcommands of `container` (upper case): each with its synopsis and the lines that explain it. HELP itself is added.
+/// Writes the synopsis and description of each subcommand, followed by HELP itself. `container` is the uppercase
+/// command name.
 pub fn help(reply: &mut Reply<'_>, container: &str, subcommands: &[(&str, &[&str])]) {
     let explained: usize = subcommands.iter().map(|(_, lines)| 1 + lines.len()).sum();
     reply.array(1 + explained + 2);

@@ -1,15 +1,19 @@
-//! Commands: one table entry each, next to its handler, in the file of its family.
+//! Command handlers and their table entries, grouped by command family.
 //!
 //! ```text
-//!   string/ list/ ...   the families: handlers, and their entries at the end of the file or in entries.rs
-//!   table.rs    every family's entries, and their index
-//!   call.rs     what a handler is given               services.rs what it may use beyond its shard
-//!   scan.rs     what the SCAN commands share          random.rs   what the commands that draw members share
-//!   element.rs  writing what storage lends            help.rs     the answer of HELP
-//!   lifetimes/  how long fields and members live      expiry.rs   times as options
+//!   string/ list/ ...  one family each; table entries follow the handlers or are in entries.rs
+//!   table.rs           the combined command table and its index
+//!   call.rs            the context passed to a handler
+//!   services.rs        node-wide services available to handlers
+//!   scan.rs            code shared by the SCAN commands
+//!   random.rs          code shared by the random-member commands
+//!   element.rs         encoding of stored elements as replies
+//!   help.rs            formatting of HELP replies
+//!   field_ttl/         TTLs of hash fields and set members
+//!   expiry.rs          parsing of expiry options
 //! ```
 //!
-//! The vocabulary of an entry is `almandine_catalog`'s.
+//! The types that describe a table entry are defined in `almandine_catalog`.
 
 pub mod acl;
 pub mod call;
@@ -53,9 +57,9 @@ mod wait;
 pub use call::{Call, Outcome};
 pub use services::Services;
 
-/// A handler writes its reply into `call.reply` or refuses.
+/// A command handler. Writes its reply to `call.reply` or returns an error.
 pub type Handler = fn(&mut Call<'_>) -> Outcome;
 /// One command or subcommand.
 pub type Command = almandine_catalog::Command<Handler>;
-/// Where a command runs, and what runs it.
+/// A command's handler and where it runs.
 pub type Run = almandine_catalog::Run<Handler>;

@@ -21,7 +21,7 @@ fn psubscribe(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Redis allows SUBSCRIBE inside a transaction for old clients' sake only.
+/// Rejected in a transaction. Redis allows plain SUBSCRIBE there only for backward compatibility.
 fn ssubscribe(call: &mut Call<'_>) -> Outcome {
     if call.in_exec {
         return Err(Fault::new(
@@ -66,7 +66,8 @@ fn send(call: &mut Call<'_>, kind: Kind) -> Outcome {
         .cluster_view()
         .is_some_and(|view| view.topology.members().len() > 1);
     if has_peers && call.cluster.shows_slots() {
-        // Session 0 is the stream of a primary of an earlier release, which has sent the message to the other shards itself.
+        // Session 0 is the replication stream of a primary on an older release, which has already broadcast the
+        // message.
         if call.session.id() != 0 {
             call.session.has_published = true;
             call.others.outgoing.broadcast(Publish {
@@ -95,7 +96,7 @@ fn refuse_if_demoted(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// One confirmation per name, each with the number of subscriptions that the connection has then.
+/// Subscribes to each name and confirms it with the updated subscription count.
 fn add(call: &mut Call<'_>, kind: Kind) {
     for name in call.args.from(1) {
         let session = &mut *call.session;
@@ -107,7 +108,8 @@ fn add(call: &mut Call<'_>, kind: Kind) {
     }
 }
 
-/// Without names all of this kind end; if there was none, that is confirmed too.
+/// Unsubscribes from the given names, or from all of this kind if none are given. Always sends at least one
+/// confirmation.
 fn take_away(call: &mut Call<'_>, kind: Kind) {
     let id = call.session.id();
     if call.args.len() > 1 {
@@ -240,7 +242,6 @@ const HELP: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The entries of this family.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "psubscribe",

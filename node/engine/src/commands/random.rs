@@ -1,4 +1,5 @@
-//! What SRANDMEMBER and its kin share: the count, its limits, and the draw. PHPREFIXES has the same limit.
+//! Count parsing, sampling and the reply size limit for SRANDMEMBER and similar commands. PHPREFIXES uses the same
+//! limit.
 
 use std::collections::HashSet;
 
@@ -6,24 +7,24 @@ use almandine_catalog::{Args, Fault};
 use almandine_protocol::Reply;
 use almandine_storage::Rng;
 
-/// How many elements a client wants.
+/// The number of random elements requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Count {
-    /// So many different ones.
+    /// Sampling without replacement.
     Distinct(usize),
-    /// So many, each drawn from all.
+    /// Sampling with replacement.
     Repeated(usize),
 }
 
-/// A negative count makes a small collection into a reply of any size: here it ends.
+/// Maximum reply size. With a negative count, even a small collection could produce an unbounded reply.
 const REPEATS_MAX_BYTES: usize = 1 << 30;
-/// An element of no bytes takes so many on the wire.
+/// Encoded size of an empty bulk string.
 const ELEMENT_MIN_BYTES: usize = 6;
 
 const REPLY_TOO_LONG: Fault = Fault::new("ERR value is out of range, the reply would exceed 1 GiB");
 
 impl Count {
-    /// Argument `i`; negative = with repeats.
+    /// Parses argument `i`. A negative count allows repeats.
     pub fn parse(args: Args<'_>, i: usize) -> Result<Self, Fault> {
         let count = args.integer(i)?;
         if count == i64::MIN {
@@ -37,7 +38,7 @@ impl Count {
         })
     }
 
-    /// The number without its meaning.
+    /// Returns the absolute count.
     pub fn size(self) -> usize {
         match self {
             Count::Distinct(size) | Count::Repeated(size) => size,
@@ -45,7 +46,8 @@ impl Count {
     }
 }
 
-/// `count` different numbers below `length`, which is not less, in random order (Floyd's algorithm).
+/// Returns `count` distinct numbers below `length` in random order, using Floyd's algorithm. Requires `count <=
+/// length`.
 pub fn distinct_ranks(length: usize, count: usize, rng: &mut Rng) -> Vec<usize> {
     let mut chosen = HashSet::with_capacity(count);
     let mut ranks = Vec::with_capacity(count);
@@ -61,7 +63,7 @@ pub fn distinct_ranks(length: usize, count: usize, rng: &mut Rng) -> Vec<usize> 
     ranks
 }
 
-/// Calls `draw` so many times, as long as the reply stays within limits.
+/// Calls `draw` `count` times. Fails if the reply exceeds the size limit.
 pub fn repeat<'r>(
     reply: &mut Reply<'r>,
     count: usize,
@@ -78,7 +80,7 @@ pub fn repeat<'r>(
     Ok(())
 }
 
-/// Whether the reply that has begun at `start` stays within limits.
+/// Fails if the reply written since `start` exceeds the size limit.
 pub fn check_length(reply: &Reply<'_>, start: usize) -> Result<(), Fault> {
     match reply.position() - start > REPEATS_MAX_BYTES {
         true => Err(REPLY_TOO_LONG),

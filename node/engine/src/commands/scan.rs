@@ -1,9 +1,12 @@
-//! What SCAN, SSCAN, HSCAN and ZSCAN share: cursor, options, and filling one page of the reply.
+//! Cursors, options and paging shared by SCAN, SSCAN, HSCAN and ZSCAN.
 //!
 //! ```text
-//! let cursor = scan::cursor(call.args.at(2))?;                     // before the key is looked up
-//! let options = Options::parse(call.args, 3, Subject::Fields)?;     // after it was, so a missing key hides bad options
-//! options.page(&mut call.reply, cursor, |cursor, page| table.scan(cursor, &mut |f| page.pair(f.key(), |r| r.bulk(f.value()))));
+//! // Parse the cursor before the key lookup and the options after it, so a missing key hides bad options.
+//! let cursor = scan::cursor(call.args.at(2))?;
+//! let options = Options::parse(call.args, 3, ScanKind::Fields)?;
+//! options.page(&mut call.reply, cursor, |cursor, page| {
+//!     table.scan(cursor, &mut |f| page.pair(f.key(), |r| r.bulk(f.value())))
+//! });
 //! ```
 
 use almandine_catalog::{Args, Fault};
@@ -11,14 +14,14 @@ use almandine_protocol::{Reply, number};
 use almandine_storage::Kind;
 use almandine_storage::glob::Glob;
 
-/// What is scanned; it decides which options there are.
+/// The kind of scan, which determines the valid options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subject {
-    /// SCAN, which knows TYPE.
+    /// SCAN, which accepts TYPE.
     Keys,
     /// SSCAN.
     Members,
-    /// HSCAN, which knows NOVALUES.
+    /// HSCAN, which accepts NOVALUES.
     Fields,
     /// ZSCAN.
     Scores,
@@ -33,7 +36,7 @@ pub struct Options<'a> {
     no_values: bool,
 }
 
-/// The elements of one reply while they are written.
+/// Filters and writes the elements of one reply.
 #[derive(Debug)]
 pub struct Page<'p, 'r> {
     options: &'p Options<'p>,
@@ -43,23 +46,22 @@ pub struct Page<'p, 'r> {
     written: usize,
 }
 
-/// A cursor that no scan has given.
 pub const INVALID_CURSOR: Fault = Fault::new("ERR invalid cursor");
 const NO_VALUES_ONLY_IN_HSCAN: Fault = Fault::new("ERR NOVALUES option can only be used in HSCAN");
 
-/// A cursor.
+/// Parses a cursor.
 pub fn cursor(text: &[u8]) -> Result<u64, Fault> {
     number::parse_u64(text).ok_or(INVALID_CURSOR)
 }
 
-/// The reply for a key that is not there.
+/// Writes an empty final page, the reply for a missing key.
 pub fn no_page(reply: &mut Reply<'_>) {
     let place = reply.reserve();
     reply.fill_page(place, "0", 0);
 }
 
 impl<'a> Options<'a> {
-    /// COUNT alone.
+    /// Creates options with only COUNT set.
     pub fn by(count: usize) -> Self {
         Options {
             pattern: None,
@@ -69,7 +71,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Only names that match this pattern; none = all.
+    /// Sets the MATCH pattern. `None` matches everything.
     pub fn matching(self, pattern: Option<&'a [u8]>) -> Self {
         let pattern = pattern.filter(|pattern| *pattern != b"*");
         Options { pattern, ..self }
@@ -80,12 +82,12 @@ impl<'a> Options<'a> {
         self.pattern
     }
 
-    /// The options from argument `at` on.
+    /// Parses the options starting at argument `at`.
     pub fn parse(args: Args<'a>, at: usize, subject: Subject) -> Result<Self, Fault> {
         Options::parse_with(args, at, subject, |_| Err(Fault::SYNTAX))
     }
 
-    /// The same; `other` gets the position of each further option that has a value.
+    /// Like [`Options::parse`], but calls `other` with the index of each unrecognized option that has a value.
     pub fn parse_with(
         args: Args<'a>,
         mut at: usize,
@@ -129,9 +131,11 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Replies `[cursor, [elements]]`. `step` is given a cursor, shows all elements of that place to the page and returns
-    /// the next cursor; it is called until COUNT elements were shown or the end (cursor 0) is reached. A long row of
-    /// empty places ends the page too, so that one call stays short.
+    /// Writes `[cursor, [elements]]`.
+    ///
+    /// `step` passes the elements at a cursor to the page and returns the next cursor. It is called until COUNT
+    /// elements have been visited or the cursor is 0. The number of steps is capped, so a run of empty buckets cannot
+    /// make a call slow.
     pub fn page<'r>(
         &self,
         reply: &mut Reply<'r>,
@@ -146,7 +150,8 @@ impl<'a> Options<'a> {
         reply.fill_page(place, itoa::Buffer::new().format(cursor), written);
     }
 
-    /// Writes the elements of a page alone, and returns their number. `step` says whether more may follow.
+    /// Writes the elements of a page without its header and returns their number. `step` returns whether more may
+    /// follow.
     pub fn fill<'r>(
         &self,
         reply: &mut Reply<'r>,
@@ -169,7 +174,7 @@ impl<'a> Options<'a> {
 }
 
 impl<'r> Page<'_, 'r> {
-    /// A member of a set.
+    /// Adds a set member if it passes MATCH.
     pub fn member(&mut self, name: &[u8]) {
         if self.admits(name) {
             self.reply.bulk(name);
@@ -177,7 +182,7 @@ impl<'r> Page<'_, 'r> {
         }
     }
 
-    /// A key of the keyspace; TYPE may refuse it.
+    /// Adds a key if it passes TYPE and MATCH.
     pub fn key(&mut self, name: &[u8], kind: Kind) {
         let wanted = self.options.kind;
         if wanted.is_none_or(|wanted| wanted.eq_ignore_ascii_case(kind.name().as_bytes())) {
@@ -187,7 +192,7 @@ impl<'r> Page<'_, 'r> {
         }
     }
 
-    /// A field or member with what belongs to it; `write` writes exactly one element, and is not called with NOVALUES.
+    /// Adds a name with its value or score. `write` must write exactly one element, and is skipped with NOVALUES.
     pub fn pair(&mut self, name: &[u8], write: impl FnOnce(&mut Reply<'r>)) {
         if self.admits(name) {
             self.reply.bulk(name);

@@ -1,7 +1,7 @@
-//! What a handler may use beyond its shard and its client, each part by name.
+//! The node-wide state that handlers may access.
 //!
-//! The node itself is private to this file, so a handler cannot lift a refusal of writes, mark the node as ending or wake the
-//! journal's writer: it gives an order, and an actor does that.
+//! The `Node` is private to this module, so a handler cannot re-enable writes, mark the node as shutting down or wake
+//! the journal writer. It must submit an effect for an actor to carry out.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::replication::Replication;
 use crate::report::{Shared, Source};
 use crate::stats::Baseline;
 
-/// See the module.
+/// A restricted view of the node for command handlers.
 #[derive(Clone, Copy)]
 pub struct Services<'a>(&'a Node);
 
@@ -35,7 +35,7 @@ impl<'a> Services<'a> {
         Services(node)
     }
 
-    /// Asks actors for what needs a socket, a file or a thread.
+    /// The sink for effects: work that needs a socket, file or thread and is done by actors.
     pub(crate) fn orders(self) -> &'a Orders {
         &self.0.orders
     }
@@ -55,7 +55,7 @@ impl<'a> Services<'a> {
         &self.0.clients
     }
 
-    /// CLIENT PAUSE.
+    /// The CLIENT PAUSE state.
     pub(crate) fn pause(self) -> &'a Pause {
         &self.0.pause
     }
@@ -65,7 +65,7 @@ impl<'a> Services<'a> {
         &self.0.replication
     }
 
-    /// Id and offsets of the replication stream. Effects go through [`Call::changes`].
+    /// The ID and offsets of the replication stream. Writes must go through [`Call::changes`].
     pub(crate) fn journal(self) -> &'a Journal {
         &self.0.journal
     }
@@ -85,7 +85,7 @@ impl<'a> Services<'a> {
         self.0.lacks_dataset()
     }
 
-    /// Which shard thread has which slots.
+    /// The assignment of slots to shard threads.
     pub(crate) fn spread(self) -> &'a Spread {
         &self.0.spread
     }
@@ -95,12 +95,12 @@ impl<'a> Services<'a> {
         &self.0.origin
     }
 
-    /// What DEBUG turns off.
+    /// The switches set by DEBUG.
     pub(crate) fn switches(self) -> &'a Switches {
         &self.0.switches
     }
 
-    /// What kind of server clients see.
+    /// The server mode presented to clients.
     pub(crate) fn mode(self) -> Mode {
         self.0.mode()
     }
@@ -115,23 +115,23 @@ impl<'a> Services<'a> {
         self.0.is_ending()
     }
 
-    /// Unlike [`Call::params`], with what CONFIG SET has changed since the batch began.
+    /// Returns the current configuration. Unlike [`Call::params`], it includes changes made since the batch started.
     pub(crate) fn latest_params(self) -> Arc<Params> {
         self.0.params()
     }
 
-    /// Uses these certificates and keys for the handshakes to come.
+    /// Replaces the TLS certificates and keys for future handshakes.
     pub(crate) fn replace_credentials(self, credentials: Option<Credentials>) {
         self.0.tls.replace(credentials);
     }
 
-    /// Puts parameters in force, and tells the actors which have changed.
+    /// Applies a new configuration and notifies the actors of the changed parameters.
     pub(crate) fn publish_params(self, params: Params, changed: Vec<String>) {
         self.0.publish(params);
         self.0.orders.give(Order::ParametersChanged(changed));
     }
 
-    /// Where the counters of other threads stand, for CONFIG RESETSTAT.
+    /// Returns the current values of other threads' counters, as a baseline for CONFIG RESETSTAT.
     pub(crate) fn counter_baseline(self) -> Baseline {
         Baseline {
             traffic: self.0.traffic.totals(),
@@ -141,7 +141,7 @@ impl<'a> Services<'a> {
 }
 
 impl Call<'_> {
-    /// What INFO and MEMORY report from.
+    /// Returns the data source for INFO and MEMORY.
     pub(crate) fn report(&mut self) -> Source<'_> {
         Source {
             shared: Shared::of(self.services.0, self.params, self.cluster.cluster_view()),
@@ -155,7 +155,7 @@ impl Call<'_> {
         }
     }
 
-    /// Makes the node a primary or a replica.
+    /// Returns a handle for promoting or demoting the node.
     pub(crate) fn role_change(&mut self) -> RoleChange<'_> {
         RoleChange {
             node: self.services.0,

@@ -1,4 +1,4 @@
-//! Every command with its handler. The index that finds them is built once, by [`rename`] or at the first look-up.
+//! The command table. Its index is built once, by [`rename`] or on the first lookup.
 
 #[cfg(test)]
 mod keys;
@@ -58,7 +58,7 @@ pub static FAMILIES: &[&[Command]] = &[
     super::vector::COMMANDS,
 ];
 
-/// The command that has this name in lower case. The index is not asked: it is made with the new names.
+/// Finds a command by its original lowercase name. Bypasses the index, which is built from the renamed commands.
 pub fn named(name: &[u8]) -> Option<&'static str> {
     let is_it = |command: &&Command| command.name.as_bytes() == name;
     all().find(is_it).map(|command| command.name)
@@ -69,25 +69,25 @@ pub fn all() -> impl Iterator<Item = &'static Command> {
     FAMILIES.iter().flat_map(|family| family.iter())
 }
 
-/// Gives commands the names by which clients find them, for the life of the process. False = commands were looked up before:
-/// nothing has changed.
+/// Applies command renames for the life of the process. Returns `false` and has no effect if the index was already
+/// built.
 pub fn rename(renames: &Renames) -> bool {
     TABLE.set(CommandIndex::build(all(), renames)).is_ok()
 }
 
-/// Names and numbers: all that those need who run no command.
+/// Returns the index of command names and IDs, for callers that do not need handlers.
 #[inline]
 pub fn index() -> &'static CommandIndex {
     &table().0
 }
 
-/// The entry that has this number.
+/// Returns the table entry for `id`.
 #[inline]
 pub fn entry(id: CommandId) -> &'static Command {
     table().1[id.index()]
 }
 
-/// As [`CommandIndex::resolve`], with the entry, so that the table is looked at once.
+/// Like [`CommandIndex::resolve`], but also returns the entry, saving a second table access.
 #[inline]
 pub fn resolve_entry(args: Args<'_>) -> Result<(CommandId, &'static Command), Fault> {
     let (index, entries) = table();
@@ -95,7 +95,7 @@ pub fn resolve_entry(args: Args<'_>) -> Result<(CommandId, &'static Command), Fa
     Ok((id, entries[id.index()]))
 }
 
-/// The index, and the entries in the order of their numbers.
+/// The index, and the entries ordered by ID.
 type Table = (CommandIndex, Vec<&'static Command>);
 
 static TABLE: OnceLock<Table> = OnceLock::new();

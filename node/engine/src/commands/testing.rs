@@ -1,4 +1,4 @@
-//! A bench for handlers: databases and all else that a [`Call`] lends, without sockets and actors. Tests only.
+//! A test fixture for handlers. It owns everything that a [`Call`] borrows, without sockets or actors.
 
 use std::sync::Arc;
 
@@ -23,41 +23,35 @@ use crate::others::wait::Wait;
 use crate::scripting::{Program, Scripting};
 use crate::stats::Stats;
 
-/// Runs one command after the other on its own databases.
+/// Runs commands sequentially against private databases.
 pub(crate) struct Bench {
-    /// The databases.
     pub dbs: Databases,
-    /// What the last command changed.
+    /// The changes made by the last command.
     pub changes: Changes,
     /// Limits of the packed encodings.
     pub thresholds: Thresholds,
     /// Unix time in milliseconds.
     pub now_ms: i64,
-    /// The random number generator.
     pub rng: Rng,
-    /// Number of the database.
+    /// The selected database.
     pub db: usize,
-    /// Of the replies.
+    /// The RESP version of replies.
     pub version: Version,
-    /// What the last command waits for.
+    /// Set if the last command blocked.
     pub waiting: Option<Wait>,
-    /// What the last command consists of.
+    /// The script or transaction left by the last command for the shard to run.
     pub program: Option<Program>,
-    /// Scripts and functions.
     pub scripting: Scripting,
-    /// The client; its database and version are those above.
+    /// The client's session. Its database and protocol are synchronized with `db` and `version`.
     pub session: Session,
-    /// What the threads of a node share.
+    /// Node-wide shared state.
     pub node: Node,
-    /// Other clients.
     pub others: OtherClients,
-    /// The cluster.
     pub cluster: ClusterState,
-    /// What is counted.
     pub stats: Stats,
 }
 
-/// A slot for a key. Not the one that a cluster would say: the keyspace takes any.
+/// Maps a key to a slot. This is not the cluster's hash function; the keyspace works with any.
 pub(crate) fn some_slot(key: &[u8]) -> u16 {
     let sum = key.iter().fold(1, |sum: usize, &byte| {
         sum.wrapping_mul(257).wrapping_add(byte.into())
@@ -66,12 +60,12 @@ pub(crate) fn some_slot(key: &[u8]) -> u16 {
 }
 
 impl Bench {
-    /// Sixteen empty databases in 2001.
+    /// Creates 16 empty databases, with the clock fixed in 2001.
     pub(crate) fn new() -> Self {
         Bench::with_peer("127.0.0.1:50000")
     }
 
-    /// One database that keeps its keys by slot.
+    /// Creates a fixture with one database that is partitioned by slot.
     pub(crate) fn by_slot() -> Self {
         let mut bench = Bench::new();
         bench.node = bench.node.by_slot(some_slot);
@@ -79,7 +73,7 @@ impl Bench {
         bench
     }
 
-    /// A node of a cluster.
+    /// Creates a fixture for a cluster node.
     pub(crate) fn in_cluster(cluster_view: ClusterView) -> Self {
         let mut bench = Bench::new();
         bench.node = bench.node.in_cluster(cluster_view, true);
@@ -89,7 +83,7 @@ impl Bench {
         bench
     }
 
-    /// The same, used from this address.
+    /// Creates a fixture whose client has the given address.
     pub(crate) fn with_peer(peer: &str) -> Self {
         let (peer, local) = (peer.to_owned(), "127.0.0.1:6379".to_owned());
         let identity = Identity {
@@ -119,16 +113,16 @@ impl Bench {
         }
     }
 
-    /// Runs a line of words (`"a b"` is one word; `\"`, `\n`, `\xff` inside quotes) and returns the reply as it would go
-    /// over the wire; of a command that waits, nothing.
+    /// Runs a command line and returns the raw RESP reply, which is empty if the command blocks. Double-quoted
+    /// arguments may contain spaces and escapes such as `\"`, `\n` and `\xff`.
     pub(crate) fn run(&mut self, line: &str) -> String {
         String::from_utf8_lossy(&self.request(&words(line))).into_owned()
     }
 
-    /// Runs a line and returns what it told: `changes counted | events | journal`. Without the last the request itself is
-    /// journalled.
+    /// Runs a command line and returns `dirty count | events | propagated commands`. The last part appears only if the
+    /// request was rewritten for the journal.
     pub(crate) fn told(&mut self, line: &str) -> String {
-        // What becomes of values that are written over is told beside all else, and tested by itself.
+        // Exclude the overwrite events, which accompany many commands and are tested separately.
         let beside = Class::OVERWRITTEN.union(Class::TYPE_CHANGED);
         self.changes.classes = Class::all().difference(beside);
         self.run(line);
@@ -144,7 +138,7 @@ impl Bench {
         told
     }
 
-    /// The commands that the last request has journalled instead of itself.
+    /// Returns the commands that were propagated in place of the last request.
     pub(crate) fn journalled(&self) -> Vec<Vec<Vec<u8>>> {
         let (mut rest, mut commands) = (&self.changes.instead[..], Vec::new());
         while let Some((command, length)) = almandine_protocol::decode(rest).expect("RESP") {
@@ -217,7 +211,7 @@ impl Bench {
     }
 }
 
-/// The words of a line; see [`Bench::run`].
+/// Splits a command line into arguments; see [`Fixture::run`].
 pub(crate) fn words(line: &str) -> Vec<Vec<u8>> {
     let mut words = Vec::new();
     let mut rest = line.trim_start();
@@ -235,7 +229,7 @@ pub(crate) fn words(line: &str) -> Vec<Vec<u8>> {
     words
 }
 
-/// The word in quotes at the start of `text`, and where it ends.
+/// Parses the quoted argument at the start of `text`. Returns it and the offset after it.
 fn quoted(text: &str) -> (Vec<u8>, usize) {
     let bytes = text.as_bytes();
     let mut word = Vec::new();

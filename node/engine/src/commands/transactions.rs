@@ -1,4 +1,4 @@
-//! MULTI, EXEC, WATCH: several commands as one.
+//! Transactions: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 
 use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec, Traits, conditions};
 
@@ -24,7 +24,7 @@ fn discard(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Runs the queue as one: nothing of another client comes between, and the effects are one transaction for the journal.
+/// Hands the queued commands to the shard, which runs them atomically and journals their writes as one transaction.
 fn exec(call: &mut Call<'_>) -> Outcome {
     let is_sound = conditions::are_whole(call.args);
     if is_sound && call.session.transaction.is_none() {
@@ -49,7 +49,8 @@ fn exec(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Valkey 9.2: what must be so that EXEC runs anything, `IFEQ key value`, `IFNE key value`, `NX key` or `XX key`, all of them.
+/// Returns whether all of EXEC's conditions hold (Valkey 9.2): `IFEQ key value`, `IFNE key value`, `NX key` and `XX
+/// key`.
 fn conditions_hold(call: &mut Call<'_>) -> Result<bool, Fault> {
     const NO_STRING: Fault = Fault::new(
         "EXECABORT Transaction discarded because of: a condition compares a key that is no string",
@@ -75,12 +76,12 @@ fn watch(call: &mut Call<'_>) -> Outcome {
         return Err(Fault::new("ERR WATCH inside MULTI is not allowed"));
     }
     for key in call.args.from(1) {
-        // A key that has expired already is absent when watched, and does not break the watch by being removed.
+        // Delete an already expired key now, so that its removal does not invalidate the watch later.
         call.dbs[call.db].contains(key);
         call.session.watched = call.others.watches.watch(call.session.id(), call.db, key);
     }
     call.session.client.profile().watched = call.session.watched;
-    // The batch may have begun before anybody watched, and may still change what is watched now.
+    // The batch may have started with no watchers, and its later commands may modify these keys.
     call.changes.watched = true;
     call.reply.ok();
     Ok(())
@@ -92,19 +93,19 @@ fn unwatch(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A watched key whose time is up counts as changed: looking at it removes it, and tells the watchers.
+/// Lazily expires the client's watched keys, because expiry counts as a modification.
 fn look_at_watched(call: &mut Call<'_>) {
     for (db, key) in call.others.watches.keys_of_client(call.session.id()) {
         call.dbs[db].contains(&key);
     }
     call.changes.note_expired(call.dbs);
-    // Others hear of them with what the transaction changes.
+    // Invalidate watches now. Other notifications are sent with the transaction's changes.
     for (db, key) in &call.changes.touched {
         call.others.watches.touch(*db, key.clone());
     }
 }
 
-/// Ends all watches of the client; says whether a watched key has changed.
+/// Removes all of the client's watches. Returns whether a watched key was modified.
 pub(super) fn forget_watched(call: &mut Call<'_>) -> bool {
     if call.session.watched == 0 {
         return false;
@@ -114,7 +115,6 @@ pub(super) fn forget_watched(call: &mut Call<'_>) -> bool {
     call.others.watches.unwatch(call.session.id())
 }
 
-/// The entries of this family.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "discard",

@@ -1,4 +1,4 @@
-//! What blocking commands share: the timeout, and looking at several keys.
+//! Timeout and multi-key argument parsing shared by the blocking commands.
 
 use almandine_catalog::{Args, Fault};
 use almandine_protocol::number::{self, LongDouble};
@@ -7,14 +7,15 @@ use almandine_storage::Kind;
 use super::{Call, Outcome};
 use crate::others::wait::{Nothing, Wait};
 
-/// The deadline in argument `i`, seconds with decimals; none for 0, which waits for ever.
+/// Converts the timeout at argument `i`, in fractional seconds, to a deadline. Returns `None` for 0, which blocks
+/// indefinitely.
 pub(super) fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Option<i64>, Fault> {
     let millis =
         millis(args.at(i)).ok_or(Fault::new("ERR timeout is not a float or out of range"))?;
     after(millis, now_ms)
 }
 
-/// The moment so many milliseconds from now; none for 0.
+/// Returns the deadline `millis` from now, or `None` for 0.
 pub(super) fn after(millis: i64, now_ms: i64) -> Result<Option<i64>, Fault> {
     match millis {
         0 => Ok(None),
@@ -26,7 +27,7 @@ pub(super) fn after(millis: i64, now_ms: i64) -> Result<Option<i64>, Fault> {
     }
 }
 
-/// Milliseconds, rounded up; the nearest that 64 bits hold if there are too many.
+/// Parses seconds as milliseconds, rounding up and saturating at the limits of `i64`.
 fn millis(seconds: &[u8]) -> Option<i64> {
     if let Some(seconds) = number::parse_i64(seconds) {
         return Some(seconds.saturating_mul(1000));
@@ -38,7 +39,7 @@ fn millis(seconds: &[u8]) -> Option<i64> {
     LongDouble::parse(seconds).map(LongDouble::thousandths)
 }
 
-/// Waits until one of `keys` is made and holds a value of `kind`.
+/// Blocks the client until one of `keys` holds a value of `kind`.
 pub(super) fn wait_for<'a>(
     call: &mut Call<'_>,
     kind: Kind,
@@ -59,7 +60,7 @@ pub(super) fn wait_for<'a>(
     })
 }
 
-/// `numkeys key [key ...]` with the count in argument `at`: the number of keys and the argument after the last one.
+/// Parses `numkeys key [key ...]` at argument `at`. Returns the number of keys and the index after the last one.
 pub(super) fn counted_keys(args: Args<'_>, at: usize) -> Result<(usize, usize), Fault> {
     let wrong = Fault::new("ERR numkeys should be greater than 0");
     let count = args
@@ -75,20 +76,19 @@ pub(super) fn counted_keys(args: Args<'_>, at: usize) -> Result<(usize, usize), 
     Ok((count, end))
 }
 
-/// `numkeys key [key ...] END [COUNT count]`: the first of these keys that has something loses so much at this end.
+/// The parsed `numkeys key [key ...] END [COUNT count]` of a pop from the first non-empty key.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PopQuery<End> {
-    /// The argument of the first key.
+    /// Argument index of the first key.
     first: usize,
     keys: usize,
-    /// Where the elements are taken.
+    /// The end to pop from.
     pub(super) end: End,
-    /// How many at most.
     pub(super) most: usize,
 }
 
 impl<End> PopQuery<End> {
-    /// From argument `at` on; `end_at` reads the word for the end.
+    /// Parses the arguments starting at `at`, using `parse_end` for the END keyword.
     pub(super) fn parse(
         args: Args<'_>,
         at: usize,
@@ -108,7 +108,7 @@ impl<End> PopQuery<End> {
     }
 }
 
-/// `[COUNT count]` as the last words from argument `at` on; `most` if there are none.
+/// Parses a trailing `[COUNT count]` at argument `at`. Returns `default` if it is absent.
 pub(super) fn pop_count(args: Args<'_>, at: usize, most: usize) -> Result<usize, Fault> {
     let words = args.len().saturating_sub(at);
     if words == 0 {
@@ -117,7 +117,7 @@ pub(super) fn pop_count(args: Args<'_>, at: usize, most: usize) -> Result<usize,
     if words == 1 || !args.is(at, "count") {
         return Err(Fault::SYNTAX);
     }
-    // What is wrong with the count is said before what is wrong with the words behind it.
+    // An invalid count is reported before any trailing arguments.
     let wrong = Fault::new("ERR count should be greater than 0");
     let count = args.integer(at + 1).ok().filter(|count| *count > 0);
     let count = usize::try_from(count.ok_or(wrong)?).unwrap_or(usize::MAX);

@@ -1,4 +1,4 @@
-//! What changes nobody: ACL CAT, ACL DRYRUN, ACL GENPASS, ACL HELP.
+//! ACL CAT, DRYRUN, GENPASS and HELP.
 
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, Fault, index};
@@ -7,9 +7,8 @@ use crate::acl::{Reason, Request};
 use crate::commands::help::help;
 use crate::commands::{Call, Outcome, table};
 
-/// Bits of a password when nobody says how many.
+/// Default length of a generated password, in bits.
 const PASSWORD_BITS: usize = 256;
-/// Most that are given.
 const PASSWORD_BITS_MAX: i64 = 4096;
 
 pub(super) fn cat(call: &mut Call<'_>) -> Outcome {
@@ -39,7 +38,7 @@ pub(super) fn cat(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Whether a user might have a command run, without running it.
+/// Checks whether a user may run a command, without running it.
 pub(super) fn dryrun(call: &mut Call<'_>) -> Outcome {
     let (acl, request) = (call.services.accounts().acl(), call.args.tail(3));
     let name = call.args.at(2);
@@ -78,7 +77,7 @@ pub(super) fn dryrun(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A password that nobody guesses, in hex digits.
+/// Generates a cryptographically random password in hex.
 pub(super) fn genpass(call: &mut Call<'_>) -> Outcome {
     let bits = match call.args.len() {
         2 => PASSWORD_BITS,

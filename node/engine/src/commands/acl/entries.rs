@@ -1,18 +1,18 @@
-//! The entries of ACL.
+//! Command table entries for ACL.
 
 use almandine_catalog::{Flags, Group, Secrets, Traits};
 
 use super::{ask, roles, store, users};
 use crate::commands::{Command, Run};
 
-/// Of those that change users or tell of them.
+/// Flags of the subcommands that modify or reveal users.
 const ADMIN: Flags = OPEN.union(Flags::ADMIN);
-/// Of those that anybody may use.
+/// Flags of the non-administrative subcommands.
 const OPEN: Flags = Flags::LOADING.union(Flags::NOSCRIPT).union(Flags::STALE);
-/// A client of a cluster says it to every node: the users of each are its own.
+/// Tips that make cluster clients send the command to all nodes, because users are configured per node.
 const EVERYWHERE: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 
-/// What all have in common.
+/// Defaults for all ACL entries.
 const ACL: Command = Command {
     flags: ADMIN,
     group: Group::Server,
@@ -21,7 +21,6 @@ const ACL: Command = Command {
     ..Command::PLAIN
 };
 
-/// The entries of this family.
 pub static COMMANDS: &[Command] = &[Command {
     name: "acl",
     arity: -2,

@@ -1,4 +1,4 @@
-//! ACL: who may do what. The rules are `crate::acl`'s.
+//! The ACL command. The rules themselves are implemented in `crate::acl`.
 
 mod ask;
 mod entries;
@@ -13,7 +13,7 @@ use super::{Call, client};
 use crate::acl::{AclSnapshot, ChangeError, User};
 use crate::clients::Peer;
 
-/// Why ACL SETUSER or ACL SETROLE changes nothing.
+/// Builds the error reply for a failed ACL SETUSER or ACL SETROLE.
 fn refusal(command: &str, error: ChangeError) -> Fault {
     match error {
         ChangeError::Name(reason) => Fault::text(format!("ERR {reason}")),
@@ -30,11 +30,11 @@ fn refusal(command: &str, error: ChangeError) -> Fault {
     }
 }
 
-/// After a change: connections of users that are no more end, and those that hear what their users may not hear any more.
+/// Disconnects clients whose user was deleted or no longer permits their subscriptions or MONITOR.
 fn end_the_forbidden(call: &mut Call<'_>, users: &AclSnapshot) {
     for client in call.services.clients().all() {
         let profile = client.profile().clone();
-        // What the primary sends is asked nothing.
+        // The link to the primary is exempt from ACL checks.
         if profile.peer == Peer::Primary {
             continue;
         }

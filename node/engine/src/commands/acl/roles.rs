@@ -1,4 +1,4 @@
-//! ACL SETROLE and the like: rules that several users share.
+//! ACL subcommands for roles, which are sets of rules shared by several users.
 
 use almandine_catalog::Fault;
 
@@ -19,7 +19,7 @@ pub(super) fn setrole(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// All are removed or none.
+/// Deletes the roles atomically: on error, none is deleted.
 pub(super) fn delrole(call: &mut Call<'_>) -> Outcome {
     let (args, mut removed) = (call.args, 0);
     call.services.accounts().change(|acl| {

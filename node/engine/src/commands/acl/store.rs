@@ -7,7 +7,7 @@ use super::end_the_forbidden;
 use crate::acl::file;
 use crate::commands::{Call, Outcome, table};
 
-/// Entries told when no count is given.
+/// Default number of entries that ACL LOG returns.
 const DEFAULT_COUNT: usize = 10;
 
 const NO_FILE: Fault = Fault::new(
@@ -16,12 +16,12 @@ const NO_FILE: Fault = Fault::new(
      configuration.",
 );
 
-/// The users are those of the file from now on, or stay as they are if anything in it is wrong.
+/// Replaces all users with those in the ACL file. Changes nothing if the file contains an error.
 pub(super) fn load(call: &mut Call<'_>) -> Outcome {
     if call.params.aclfile.is_empty() {
         return Err(NO_FILE);
     }
-    // Nobody waits for the disk who asks for the users meanwhile.
+    // Read the file outside `change`, so that concurrent user lookups do not wait for the disk.
     let read = file::read(&call.services.latest_params(), table::index());
     let read = read.map_err(|errors| Fault::text(format!("ERR {errors}")))?;
     let (_, after) = call.services.accounts().change(|acl| {
@@ -33,7 +33,7 @@ pub(super) fn load(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The disk is waited for, as by CONFIG REWRITE.
+/// Writes the ACL file. Blocks on disk I/O, like CONFIG REWRITE.
 pub(super) fn save(call: &mut Call<'_>) -> Outcome {
     if call.params.aclfile.is_empty() {
         return Err(NO_FILE);

@@ -1,4 +1,4 @@
-//! ACL SETUSER and the like: users are made, changed, shown and removed.
+//! ACL subcommands that create, modify, list and delete users.
 
 use almandine_catalog::Fault;
 use almandine_protocol::Reply;
@@ -67,12 +67,13 @@ pub(super) fn getuser(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// How many fields [`write_fields`] writes.
+/// Returns the number of fields that [`write_fields`] writes.
 fn fields_of(selector: &Selector) -> usize {
     3 + usize::from(selector.databases().is_some())
 }
 
-/// The rules of a selector, by what they are about. Databases are told of where they are limited: only Valkey knows them.
+/// Writes a selector's rules, grouped by kind. The Valkey-only `databases` field appears only if databases are
+/// restricted.
 pub(super) fn write_fields(reply: &mut Reply<'_>, selector: &Selector) {
     for (name, rules) in [
         ("commands", selector.commands().into_bytes()),
@@ -88,7 +89,7 @@ pub(super) fn write_fields(reply: &mut Reply<'_>, selector: &Selector) {
     }
 }
 
-/// The field `selectors`: those in parentheses.
+/// Writes the `selectors` field, which lists the parenthesized selectors.
 pub(super) fn write_selectors(reply: &mut Reply<'_>, selectors: &[std::sync::Arc<Selector>]) {
     reply.bulk(b"selectors");
     reply.array(selectors.len());

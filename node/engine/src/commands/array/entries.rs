@@ -1,11 +1,11 @@
-//! The entries of this family.
+//! Command table entries for arrays.
 
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
 
 use super::{insert, places, search, totals};
 use crate::commands::{Command, Run};
 
-/// What all of them share.
+/// Defaults for all array entries.
 const ARRAY: Command = Command {
     acl: Acl::ARRAY,
     group: Group::Array,
@@ -13,7 +13,6 @@ const ARRAY: Command = Command {
     ..Command::PLAIN
 };
 
-/// Arrays.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "arcount",

@@ -1,4 +1,4 @@
-//! Elements that come one after the other, without a place of their own.
+//! Commands that use an array's insertion cursor instead of explicit indexes.
 
 use almandine_catalog::Fault;
 use almandine_catalog::events::Class;

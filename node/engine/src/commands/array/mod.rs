@@ -1,8 +1,11 @@
-//! Arrays: strings at places, most of which may be empty.
+//! Commands for sparse arrays of strings.
 //!
 //! ```text
-//!   places.rs  what is told a place: ARSET, ARGET, ARSCAN, ARDEL ..      insert.rs  what goes on from the last one: ARINSERT, ARRING ..
-//!   totals.rs  AROP                                                      search.rs  ARGREP     pattern.rs  its regular expressions
+//!   access.rs     access by index: ARSET, ARGET, ARSCAN, ARDEL, ...
+//!   insert.rs     sequential insertion: ARINSERT, ARRING, ...
+//!   aggregate.rs  AROP
+//!   search.rs     ARGREP
+//!   pattern.rs    regular expressions for ARGREP
 //! ```
 
 mod entries;
@@ -26,13 +29,13 @@ use super::{Call, Outcome};
 const BAD_PLACE: Fault = Fault::new("ERR invalid array index");
 const BAD_LIMIT: Fault = Fault::new("ERR LIMIT must be positive");
 
-/// The place that argument `i` names.
+/// Parses argument `i` as an array index.
 fn place(args: Args<'_>, i: usize) -> Result<u64, Fault> {
     let place = args.get(i).and_then(number::parse_u64);
     place.filter(|place| *place <= LAST).ok_or(BAD_PLACE)
 }
 
-/// Places from one to another, as a client names them: if the first is the higher one, it wants them backwards.
+/// An inclusive range of indexes. If the client gives the higher bound first, it is traversed backwards.
 struct IndexRange {
     places: RangeInclusive<u64>,
     is_backwards: bool,
@@ -46,12 +49,12 @@ impl IndexRange {
         }
     }
 
-    /// From argument `i` to the next one.
+    /// Parses arguments `i` and `i + 1`.
     fn parse(args: Args<'_>, i: usize) -> Result<Self, Fault> {
         Ok(IndexRange::new(place(args, i)?, place(args, i + 1)?))
     }
 
-    /// Shows elements in the order that is wanted, until `visit` has seen enough.
+    /// Visits elements in the range's direction until `visit` returns `false`.
     fn each<'t>(
         &self,
         mut elements: impl DoubleEndedIterator<Item = (u64, &'t [u8])>,
@@ -69,7 +72,7 @@ impl IndexRange {
     }
 }
 
-/// How many elements are wanted, by argument `i`.
+/// Parses argument `i` as a positive LIMIT.
 fn limit(args: Args<'_>, i: usize) -> Result<usize, Fault> {
     let limit = usize::try_from(args.integer(i)?).unwrap_or(0);
     if limit == 0 {
@@ -79,7 +82,7 @@ fn limit(args: Args<'_>, i: usize) -> Result<usize, Fault> {
     }
 }
 
-/// Answers a place or a length, which may need more than an integer holds.
+/// Writes an index or length, as a big number if it exceeds `i64::MAX`.
 fn write_place(reply: &mut Reply<'_>, place: u64) {
     match i64::try_from(place) {
         Ok(place) => reply.integer(place),

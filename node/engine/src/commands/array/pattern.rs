@@ -1,25 +1,25 @@
-//! Extended regular expressions of POSIX, as ARGREP takes them, in the words of the crate that runs them in linear time.
+//! Translates ARGREP's POSIX extended regular expressions to the syntax of the linear-time `regex` crate.
 //!
-//! Bytes are characters. Beyond POSIX there are `\d \s \w` and their opposites, `\b \B \< \>`, `\xHH`, `\Q...\E`, `(?:...)` and
-//! `(?i)`. References to groups are refused, as in Redis. How often and how much of a text may differ (`{~1}`) cannot be said.
+//! Matching is bytewise. The supported extensions are `\d \s \w` and their negations, `\b \B \< \>`, `\xHH`, `\Q...\E`,
+//! `(?:...)` and `(?i)`. Backreferences are rejected, as in Redis. Approximate matching (`{~1}`) is not supported.
 
 use std::fmt::Write;
 
 use almandine_catalog::Fault;
 use regex::bytes::{Regex, RegexBuilder};
 
-/// Bytes of an expression.
+/// Maximum pattern length in bytes.
 const LENGTH_MAX: usize = 2048;
-/// Most repetitions that can be asked for.
+/// Maximum repetition count in braces.
 const TIMES_MAX: u32 = 255;
-/// Bytes of memory that a compiled expression may take, and as many again while it runs.
+/// Memory limit in bytes, applied separately to the compiled expression and to its DFA cache.
 const COMPILED_MAX: usize = 1 << 20;
 
 const EMPTY: Fault = Fault::new("ERR regular expression is empty");
 const TOO_LONG: Fault = Fault::new("ERR regular expression is too long, maximum is 2048 bytes");
 const REFERENCE: Fault = Fault::new("ERR regular expression backreferences are not supported");
 
-/// What is wrong with an expression.
+/// The reason why a pattern is invalid.
 type Reason = &'static str;
 
 const UNKNOWN_GROUP: Reason = "Invalid regexp";
@@ -36,7 +36,7 @@ const BAD_REPETITION: Reason = "Invalid use of repetition operators";
 const LONE_BACKSLASH: Reason = "Trailing backslash";
 const TOO_LARGE: Reason = "Out of memory";
 
-/// Makes an expression ready to be asked.
+/// Translates and compiles a POSIX pattern.
 pub(super) fn compile(pattern: &[u8], ignores_case: bool) -> Result<Regex, Fault> {
     match pattern.len() {
         0 => return Err(EMPTY),
@@ -60,18 +60,18 @@ pub(super) fn compile(pattern: &[u8], ignores_case: bool) -> Result<Regex, Fault
     builder.build().map_err(|_| invalid(TOO_LARGE))
 }
 
-/// An expression on its way from one language to the other.
+/// State of a translation from POSIX syntax to `regex` syntax.
 struct Translation<'a> {
     rest: &'a [u8],
     out: String,
-    /// Where the open groups begin in `out`.
+    /// Offsets in `out` of the unclosed groups.
     open: Vec<usize>,
-    /// Where the last piece begins that can be repeated; none at the beginning of an alternative.
+    /// Offset in `out` of the last repeatable atom, or `None` at the start of an alternative.
     piece: Option<usize>,
-    /// Whether a repetition stands before this place.
+    /// Whether the previous token was a repetition operator.
     is_repeated: bool,
     groups: usize,
-    /// The highest group that was referred to.
+    /// The highest group number used in a backreference.
     reference: Option<usize>,
 }
 
@@ -101,7 +101,7 @@ impl<'a> Translation<'a> {
                     self.out.push('|');
                     self.piece = None;
                 }
-                // Whether as few as possible are taken does not matter to whoever asks for a match alone.
+                // Lazy repetition does not affect whether a pattern matches.
                 b'?' if was_repeated => {}
                 b'*' | b'+' if was_repeated => return Err(BAD_REPETITION),
                 b'*' => self.repeat("*"),
@@ -131,7 +131,7 @@ impl<'a> Translation<'a> {
         Some(*first)
     }
 
-    /// Takes everything up to a byte, which goes too.
+    /// Consumes input through `end` and returns the bytes before it.
     fn take_to(&mut self, end: u8) -> Option<&'a [u8]> {
         let length = self.rest.iter().position(|byte| *byte == end)?;
         let taken = &self.rest[..length];
@@ -139,7 +139,7 @@ impl<'a> Translation<'a> {
         Some(taken)
     }
 
-    /// A piece that can be repeated.
+    /// Emits a repeatable atom.
     fn push(&mut self, piece: &str) {
         self.piece = Some(self.out.len());
         self.out.push_str(piece);
@@ -150,7 +150,7 @@ impl<'a> Translation<'a> {
         write_byte(&mut self.out, byte);
     }
 
-    /// Repeats the last piece; nothing repeated is nothing.
+    /// Applies a repetition operator to the last atom, if there is one.
     fn repeat(&mut self, times: &str) {
         if let Some(start) = self.piece {
             self.out.insert_str(start, "(?:");
@@ -173,7 +173,7 @@ impl<'a> Translation<'a> {
         if self.rest.first() == Some(&b'#') {
             return self.take_to(b')').map(drop).ok_or(UNKNOWN_GROUP);
         }
-        // Flags, for the group or for what follows in this one.
+        // Flags apply either to the new group or to the rest of the enclosing one.
         let (mut set, mut cleared, mut is_off) = (String::new(), String::new(), false);
         loop {
             let (on, off) = match is_off {
@@ -182,12 +182,12 @@ impl<'a> Translation<'a> {
             };
             match self.take().ok_or(UNKNOWN_GROUP)? {
                 b'i' => on.push('i'),
-                // A new line is one that `.` does not match, and `^` and `$` know.
+                // Newline-sensitive mode: `.` does not match a newline, and `^` and `$` match at line boundaries.
                 b'n' => {
                     on.push('m');
                     off.push('s');
                 }
-                // What they change, only groups would show.
+                // These flags only affect captures, which are not reported.
                 b'r' | b'U' => {}
                 b'-' => is_off = true,
                 end @ (b':' | b')') => {
@@ -206,7 +206,7 @@ impl<'a> Translation<'a> {
         }
     }
 
-    /// What stands in braces.
+    /// Translates the repetition bounds in `{...}`.
     fn times(&mut self) -> Result<String, Reason> {
         let text = self.take_to(b'}').ok_or(NO_BRACE)?;
         let text = std::str::from_utf8(text).map_err(|_| BAD_TIMES)?;
@@ -234,7 +234,7 @@ impl<'a> Translation<'a> {
         }
     }
 
-    /// `[...]`, which knows no backslash.
+    /// Translates a bracket expression, in which a backslash is literal.
     fn set(&mut self) -> Result<(), Reason> {
         self.push("[");
         if let Some(rest) = self.rest.strip_prefix(b"^") {
@@ -309,7 +309,7 @@ impl<'a> Translation<'a> {
         Ok(())
     }
 
-    /// Up to two digits, or any in braces; none is zero.
+    /// Parses up to two hex digits, or any number of them in braces. Returns zero if there are none.
     fn hexadecimal(&mut self) -> Result<u8, Reason> {
         let digits = match self.rest.strip_prefix(b"{") {
             Some(rest) => {
@@ -336,7 +336,7 @@ fn flags(set: &str, cleared: &str) -> String {
     }
 }
 
-/// The name of a class of characters, if it is one.
+/// Returns `name` if it is a POSIX character class.
 fn class(name: &[u8]) -> Option<&'static str> {
     const CLASSES: [&str; 12] = [
         "alnum", "alpha", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space",

@@ -1,4 +1,4 @@
-//! Elements at places that the client names.
+//! Array commands that access elements by index.
 
 use almandine_catalog::Fault;
 use almandine_catalog::events::Class;
@@ -6,7 +6,7 @@ use almandine_storage::array::{LAST, SLICE};
 
 use super::{Call, IndexRange, Outcome, limit, place, write_place};
 
-/// Places that one ARGETRANGE shows.
+/// Maximum number of indexes in an ARGETRANGE.
 const SHOWN_MAX: u64 = 1_000_000;
 
 const OVERFLOW: Fault = Fault::new("ERR array index overflow");
@@ -158,7 +158,7 @@ pub(super) fn ardelrange(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Elements of the array at argument 1 were deleted; so is the array when none is left. Answers how many.
+/// Records the deletion, removes the key if the array is now empty, and replies with the count.
 fn deleted_elements(call: &mut Call<'_>, deleted: usize, event: &'static str) {
     let key = call.args.at(1);
     if deleted > 0 {
@@ -183,7 +183,7 @@ pub(super) fn arlen(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The names are those of Redis, which has a table of slices and keeps full ones otherwise than others.
+/// Uses Redis's field names, which describe its layout: a directory of dense and sparse slices.
 pub(super) fn arinfo(call: &mut Call<'_>) -> Outcome {
     let is_full = match call.args.len() {
         2 => false,

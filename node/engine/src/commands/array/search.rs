@@ -1,4 +1,4 @@
-//! ARGREP: the elements of a range that are as wanted.
+//! ARGREP: searches a range of an array.
 
 use std::borrow::Cow;
 
@@ -10,24 +10,19 @@ use regex::bytes::Regex;
 
 use super::{Call, IndexRange, Outcome, limit, pattern, place, write_place};
 
-/// Conditions of one request.
+/// Maximum number of conditions per request.
 const CONDITIONS_MAX: usize = 250;
 
 const TOO_MANY: Fault = Fault::new("ERR too many predicates, maximum is 250");
 
-/// What is asked of an element.
+/// A predicate on an element.
 enum Condition<'a> {
-    /// To be this text.
     Exact(Cow<'a, [u8]>),
-    /// To have this text in it.
     Holds(Box<Finder<'a>>),
-    /// To match this pattern of stars and question marks.
     Glob(Glob<'a>),
-    /// To match this regular expression.
     Expression(Regex),
 }
 
-/// Which elements are wanted, and what is told of them.
 struct Options<'a> {
     conditions: Vec<Condition<'a>>,
     needs_all: bool,
@@ -63,7 +58,7 @@ pub(super) fn argrep(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A place, or `-` and `+` for the first and the last one.
+/// Parses a range bound: an index, `-` for the lowest or `+` for the highest.
 fn end(args: Args<'_>, i: usize) -> Result<u64, Fault> {
     match args.at(i) {
         b"-" => Ok(0),

@@ -31,7 +31,7 @@ fn expressions_find_what_posix_says() {
     }
 }
 
-/// Nothing of it may take memory or time; most is refused in the words of Redis, which are compared elsewhere.
+/// Pathological patterns must not exhaust memory or time. Error texts are compared with Redis in other tests.
 #[test]
 fn expressions_are_bounded() {
     let nested = format!("{}a{}", "(".repeat(1000), "*)".repeat(1000));

@@ -1,6 +1,7 @@
-//! AROP: what the elements of a range come to together.
+//! AROP: aggregates over a range of an array.
 //!
-//! Sums are those of x86's `long double`, as in Redis, which keeps some elements as doubles.
+//! To match Redis, sums use x86 `long double` arithmetic, and the elements that Redis stores as doubles are rounded
+//! first.
 
 use almandine_catalog::Fault;
 use almandine_protocol::number::{self, LongDouble};
@@ -10,12 +11,12 @@ use super::{Call, IndexRange, Outcome};
 const UNKNOWN: Fault = Fault::new("ERR unknown operation");
 const NO_VALUE: Fault = Fault::new("ERR MATCH requires a value argument");
 
-/// What is done with the elements that are numbers.
+/// An aggregation over the numeric elements.
 #[derive(Debug, Clone, Copy)]
 enum Operation {
     Sum,
     Extreme(fn(Number, Number) -> bool),
-    /// With their whole parts.
+    /// A bitwise operation on the integer parts.
     Bits(fn(i64, i64) -> i64),
 }
 
@@ -23,7 +24,7 @@ enum Operation {
 #[derive(Debug, Clone, Copy)]
 enum Number {
     Finite(LongDouble),
-    /// It is printed with its sign.
+    /// Separate from `Finite` because it is printed with its sign.
     MinusZero,
     PlusInfinity,
     MinusInfinity,
@@ -56,7 +57,7 @@ pub(super) fn arop(call: &mut Call<'_>) -> Outcome {
     match operation {
         Operation::Sum => {
             let sum = elements.filter_map(Number::parse).map(Some);
-            // What is no number any more stays so.
+            // `None` represents NaN, which propagates.
             match sum.reduce(|sum, number| sum?.plus(number?)) {
                 Some(Some(sum)) => call.reply.bulk(&sum.text()),
                 Some(None) => call.reply.bulk(b"nan"),
@@ -79,7 +80,7 @@ pub(super) fn arop(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Answers how many elements are so.
+/// Replies with the number of elements in the range that satisfy `predicate`.
 fn count(call: &mut Call<'_>, wanted: &IndexRange, is_so: impl Fn(&[u8]) -> bool) -> Outcome {
     let array = call.dbs[call.db].array(call.args.at(1))?;
     let count = array.map_or(0, |array| {
@@ -90,12 +91,13 @@ fn count(call: &mut Call<'_>, wanted: &IndexRange, is_so: impl Fn(&[u8]) -> bool
     Ok(())
 }
 
-/// The double that Redis keeps instead of this text, and reckons with: it does so where it prints the same text again. None if it keeps
-/// the text, or a whole number, which is the same either way.
+/// Returns the double that Redis would store and compute with instead of `text`; it must format back to the same text.
+///
+/// Returns `None` if Redis would store the text, and for integers, whose value is the same either way.
 fn kept_as_double(text: &[u8]) -> Option<f64> {
-    /// Bits of a double that say that it is one, so they must be free.
+    /// Redis uses these bits as a type tag, so they must be zero in the double.
     const MARK: u64 = 0b11;
-    /// It keeps the texts of smaller ones.
+    /// Redis stores smaller numbers as text.
     const LEAST: f64 = 1e-9;
     let number = number::parse_double(text).filter(|_| text.contains(&b'.'));
     let number = number.filter(|number| number.fract() != 0.0 && number.abs() >= LEAST)?;
@@ -104,7 +106,7 @@ fn kept_as_double(text: &[u8]) -> Option<f64> {
     (number.to_bits() & MARK == 0 && printed == text).then_some(number)
 }
 
-/// The whole part of a number, if 64 bits hold it.
+/// Returns the integer part of a number if it fits in an `i64`.
 fn whole(text: &[u8]) -> Option<i64> {
     number::parse_i64(text).or_else(|| LongDouble::parse(text)?.to_i64())
 }
@@ -125,7 +127,7 @@ impl Number {
         }
     }
 
-    /// None if the sum is no number.
+    /// Returns the sum, or `None` for NaN.
     fn plus(self, other: Self) -> Option<Self> {
         use Number::{Finite, MinusInfinity, MinusZero, PlusInfinity};
         Some(match (self, other) {
@@ -141,7 +143,6 @@ impl Number {
         })
     }
 
-    /// Its place among all.
     fn rank(self) -> (i8, LongDouble) {
         match self {
             Number::MinusInfinity => (-1, LongDouble::ZERO),

@@ -1,4 +1,4 @@
-//! BITOP: the bits of several strings become those of one.
+//! BITOP: bitwise operations between strings.
 
 use std::borrow::Cow;
 
@@ -52,7 +52,7 @@ pub(super) fn bitop(call: &mut Call<'_>) -> Outcome {
         .collect();
     let result = combine(operation, &sources);
     let len = result.len();
-    // Servers before Redis 8.2 know no other operations.
+    // Operations added in Redis 8.2 are propagated as their result, so that older servers can apply them.
     let is_known = is_known_to_all(operation);
     if len > 0 {
         if !is_known {

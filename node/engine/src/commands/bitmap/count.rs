@@ -19,7 +19,7 @@ pub(super) fn bitcount(call: &mut Call<'_>) -> Outcome {
         },
         _ => return Err(Fault::SYNTAX),
     };
-    // Even where both indexes lie before the beginning, which stands for them then.
+    // A reversed range is empty even if both indexes lie before the start and would be clamped to 0.
     let is_reversed = part.end < part.start && part.start < 0;
     let mut digits = itoa::Buffer::new();
     let count = match call.dbs[call.db].string(args.at(1))? {
@@ -33,7 +33,7 @@ pub(super) fn bitcount(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// How many bits of a range are 1.
+/// Counts the set bits in a range.
 pub(super) fn ones_within(bytes: &[u8], bits: Range<usize>) -> usize {
     if bits.is_empty() {
         return 0;

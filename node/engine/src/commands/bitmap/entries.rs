@@ -1,4 +1,4 @@
-//! The entries of this family.
+//! Command table entries for bitmaps.
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec, Note};
@@ -9,7 +9,6 @@ use crate::commands::{Command, Run};
 const READ: &[KeySpec] = &[KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS))];
 const CHANGE: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE);
 
-/// Bitmaps.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "bitcount",

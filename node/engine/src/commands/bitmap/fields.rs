@@ -1,4 +1,4 @@
-//! BITFIELD: integers of any width, read, written and counted up.
+//! BITFIELD: gets, sets and increments variable-width integers in a string.
 
 use almandine_catalog::Fault;
 use almandine_catalog::events::Class;
@@ -8,7 +8,6 @@ use super::integer::{Integer, Overflow};
 use super::{lengthen, offset, offset_of_nth};
 use crate::commands::{Call, Outcome};
 
-/// What is done with an integer.
 #[derive(Debug, Clone, Copy)]
 enum Action {
     Get,
@@ -39,7 +38,7 @@ pub(super) fn bitfield_ro(call: &mut Call<'_>) -> Outcome {
     }
 }
 
-/// How long the string must be for all that is written; none if nothing is.
+/// Returns the string length that the writes require, or `None` if there are no writes.
 fn bytes_to_write(steps: &[Step]) -> Option<usize> {
     let writes = steps
         .iter()
@@ -86,7 +85,7 @@ fn parse_overflow(call: &Call<'_>, i: usize) -> Result<Overflow, Fault> {
     Ok(*overflow)
 }
 
-/// A type in argument `i`, `u8` or `i16`, and a place behind it: an offset, or `#` and a number of integers before it.
+/// Parses a type such as `u8` or `i16` at argument `i`, followed by a bit offset or a `#`-prefixed field index.
 fn parse_integer(call: &Call<'_>, i: usize) -> Result<Integer, Fault> {
     let (is_signed, width) = match before_nul(call.args.at(i)) {
         [b'i', width @ ..] => (true, width),
@@ -146,14 +145,14 @@ fn write(call: &mut Call<'_>, steps: &[Step], len: usize) -> Outcome {
         call.changes
             .modified_by(changes, call.db, key, Class::STRING, "setbit");
     } else if is_longer {
-        // The string has grown for numbers that did not fit. Redis tells nobody, and its replicas never hear of it.
+        // The string grew although every write overflowed. Redis neither notifies nor propagates this; propagate it so
+        // that replicas do not diverge.
         let request: Vec<&[u8]> = call.args.from(0).collect();
         call.changes.journal(&request);
     }
     Ok(())
 }
 
-/// What a step has done.
 enum Done {
     Read(i64),
     Refused,

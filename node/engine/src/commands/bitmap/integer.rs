@@ -1,42 +1,42 @@
-//! Integers of 1 to 64 bits at any place of a string, the highest bit first.
+//! Integers of 1 to 64 bits at any bit offset in a string, most significant bit first.
 
-/// What becomes of a number that does not fit.
+/// How to handle a value that does not fit the field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Overflow {
     /// Its lowest bits are kept.
     Wrap,
-    /// The nearest number that fits takes its place.
+    /// It is clamped to the field's range.
     Saturate,
     /// Nothing is written.
     Fail,
 }
 
-/// Where an integer stands.
+/// The position and type of an integer field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Integer {
-    /// Its first bit.
+    /// Offset in bits.
     pub(super) offset: usize,
-    /// Bits, at most 64 with a sign and 63 without.
+    /// Width in bits: at most 64 if signed, 63 if unsigned.
     pub(super) width: usize,
     pub(super) is_signed: bool,
 }
 
 impl Integer {
-    /// The bytes that a string must have to hold it.
+    /// Returns the string length, in bytes, needed to hold the field.
     pub(super) fn end(self) -> usize {
         (self.offset + self.width).div_ceil(8)
     }
 
-    /// Reads it; bits behind the end are 0.
+    /// Reads the field. Bits past the end of the string are 0.
     pub(super) fn get(self, bytes: &[u8]) -> i64 {
         let window = self.window(bytes) << (self.offset % 8);
         self.highest_of((window >> 64) as u64)
     }
 
-    /// Writes it.
+    /// Writes the field.
     ///
     /// # Panics
-    /// The string ends before it does.
+    /// If the field extends past the end of `bytes`.
     pub(super) fn set(self, bytes: &mut [u8], number: i64) {
         let (down, left) = (self.offset % 8, 128 - self.width);
         let mask = u128::MAX << left >> down;
@@ -46,7 +46,7 @@ impl Integer {
         place.copy_from_slice(&window.to_be_bytes()[..place.len()]);
     }
 
-    /// The number that is written for `number`; none if it must not be.
+    /// Applies the overflow policy. Returns the value to store, or `None` if the write fails.
     pub(super) fn fit(self, number: i128, overflow: Overflow) -> Option<i64> {
         let lowest = if self.is_signed {
             -self.highest() - 1
@@ -62,8 +62,8 @@ impl Integer {
         }
     }
 
-    /// The number that a client means who wants to write `number`. Without a sign a negative one is a very high one, and so it is,
-    /// as in Redis, where its distance from the highest that fits is beyond 64 bits.
+    /// Widens the operand of SET. A negative value is reinterpreted as `u64` if the field is unsigned or, as in Redis,
+    /// if its distance from the field's maximum overflows `i64`.
     pub(super) fn meant(self, number: i64) -> i128 {
         let is_near = self.width == 64 || self.highest().checked_sub(number).is_some();
         match self.is_signed && is_near {
@@ -76,7 +76,7 @@ impl Integer {
         i64::MAX >> (64 - self.width - usize::from(!self.is_signed))
     }
 
-    /// The number whose bits are the highest of `bits`.
+    /// Decodes the top `width` bits of `bits`.
     fn highest_of(self, bits: u64) -> i64 {
         let down = 64 - self.width;
         match self.is_signed {
@@ -85,7 +85,7 @@ impl Integer {
         }
     }
 
-    /// The bytes from the first one of the integer on, as many as it can touch; zeros follow.
+    /// Loads the bytes that the field overlaps, left-aligned and zero-padded.
     fn window(self, bytes: &[u8]) -> u128 {
         let mut window = [0; 16];
         let end = self.end().min(bytes.len());

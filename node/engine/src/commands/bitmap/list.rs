@@ -1,4 +1,4 @@
-//! BITRANGEINTARRAY: where bits are set, or are not.
+//! BITRANGEINTARRAY: lists the offsets of set or clear bits.
 
 use almandine_catalog::Fault;
 
@@ -7,7 +7,7 @@ use super::position::first_within;
 use super::range::{Part, Unit};
 use crate::commands::{Call, Outcome};
 
-/// Offsets in one reply, which is a hundred times as long as the bits that it tells of.
+/// Maximum number of offsets per reply. The reply is about 100 times larger than the bits it describes.
 const AT_ONCE: usize = 1 << 22;
 const TOO_MANY: Fault = Fault::new("ERR too many bits, give a LIMIT or a shorter range");
 
@@ -51,7 +51,7 @@ pub(super) fn bitrangeintarray(call: &mut Call<'_>) -> Outcome {
     {
         reply.length(position);
         (count, left.start) = (count + 1, position + 1);
-        // Whole bytes were asked for: the last one is shown to its end.
+        // In BYTE mode, finish the current byte even if that exceeds the limit.
         if count == most && part.unit == Unit::Byte {
             left.end = left.end.min(left.start.next_multiple_of(8));
             most += usize::from(first_within(bytes, left.clone(), bit).is_some());

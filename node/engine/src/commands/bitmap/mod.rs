@@ -1,9 +1,13 @@
-//! Bitmaps: strings whose bits are read and written. Bit 0 is the highest one of the first byte; bits behind the end are 0.
+//! Bit operations on strings. Bit 0 is the most significant bit of the first byte; bits past the end read as 0.
 //!
 //! ```text
-//!   count.rs  BITCOUNT     position.rs  BITPOS      range.rs    the bits that both look at
-//!   list.rs   BITRANGEINTARRAY
-//!   combine.rs  BITOP      fields.rs    BITFIELD    integer.rs  integers of any width
+//!   count.rs     BITCOUNT
+//!   position.rs  BITPOS
+//!   list.rs      BITRANGEINTARRAY
+//!   range.rs     range arguments of the commands above
+//!   combine.rs   BITOP
+//!   fields.rs    BITFIELD
+//!   integer.rs   variable-width integers for BITFIELD
 //! ```
 
 mod combine;
@@ -62,12 +66,12 @@ fn getbit(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The bit that `text` names: one of a string that a client could have sent.
+/// Parses a bit offset, which must lie within `proto-max-bulk-len` bytes.
 fn offset(text: &[u8], params: &Params) -> Result<usize, Fault> {
     offset_of_nth(text, 1, params)
 }
 
-/// The first bit of the field that `text` names by its number; fields have `width` bits.
+/// Parses a field index and returns its bit offset, for fields of `width` bits.
 fn offset_of_nth(text: &[u8], width: usize, params: &Params) -> Result<usize, Fault> {
     let bits = params.proto_max_bulk_len.saturating_mul(8);
     number::parse_i64(text)
@@ -76,16 +80,16 @@ fn offset_of_nth(text: &[u8], width: usize, params: &Params) -> Result<usize, Fa
         .ok_or(BAD_OFFSET)
 }
 
-/// The byte of a bit, and the bit in it.
+/// Returns the byte index and the mask for a bit offset.
 fn place(offset: usize) -> (usize, u8) {
     (offset / 8, 0x80 >> (offset % 8))
 }
 
-/// Adds zeros up to this length; says whether some were missing.
+/// Zero-pads `bytes` to `len`. Returns whether it grew.
 fn lengthen(bytes: &mut Vec<u8>, len: usize) -> bool {
     let is_shorter = bytes.len() < len;
     if bytes.is_empty() {
-        // New memory is zero already: a bit far away costs no time.
+        // A zeroed allocation need not be written, so a large offset is cheap.
         *bytes = vec![0; len];
     } else if is_shorter {
         bytes.resize(len, 0);

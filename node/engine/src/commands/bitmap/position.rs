@@ -30,7 +30,7 @@ pub(super) fn bitpos(call: &mut Call<'_>) -> Outcome {
         Some(value) => {
             let bytes = value.bytes(&mut digits);
             let bits = part.bits(bytes.len());
-            // Zeros follow the string, unless the request says where to end.
+            // Without an explicit end, the string is treated as padded with zeros.
             let is_open = !bit && !has_end && !bits.is_empty();
             first_within(bytes, bits, bit).or(is_open.then_some(bytes.len() * 8))
         }
@@ -40,7 +40,7 @@ pub(super) fn bitpos(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The first bit of a range that is `bit`.
+/// Returns the offset of the first bit in the range that equals `bit`.
 pub(super) fn first_within(bytes: &[u8], bits: Range<usize>, bit: bool) -> Option<usize> {
     if bits.is_empty() {
         return None;
@@ -60,7 +60,7 @@ pub(super) fn first_within(bytes: &[u8], bits: Range<usize>, bit: bool) -> Optio
     (position < bits.end).then_some(position)
 }
 
-/// How many bytes there are before the first other one.
+/// Counts the leading bytes that equal `byte`.
 fn leading(bytes: &[u8], byte: u8) -> usize {
     let (blocks, _) = bytes.as_chunks::<64>();
     let blocks = blocks.iter().take_while(|block| **block == [byte; 64]);

@@ -1,10 +1,10 @@
-//! The part of a string that BITCOUNT and BITPOS look at.
+//! Range arguments of BITCOUNT and BITPOS.
 
 use std::ops::Range;
 
 use almandine_catalog::{Args, Fault};
 
-/// Two indexes, both included; negative ones count from the end.
+/// An inclusive range. Negative indexes count from the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Part {
     pub(super) start: i64,
@@ -12,7 +12,7 @@ pub(super) struct Part {
     pub(super) unit: Unit,
 }
 
-/// What indexes count.
+/// The unit of a range's indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unit {
     Byte,
@@ -20,7 +20,7 @@ pub(super) enum Unit {
 }
 
 impl Unit {
-    /// The word in argument `i`, if there is one.
+    /// Parses the optional BYTE or BIT at argument `i`.
     pub(super) fn parse(args: Args<'_>, i: usize) -> Result<Unit, Fault> {
         if args.len() <= i || args.is(i, "byte") {
             Ok(Unit::Byte)
@@ -39,7 +39,7 @@ impl Part {
         unit: Unit::Byte,
     };
 
-    /// The bits of a string of `len` bytes.
+    /// Resolves the range to bit offsets in a string of `len` bytes.
     pub(super) fn bits(self, len: usize) -> Range<usize> {
         let (len, width) = match self.unit {
             Unit::Byte => (len as i64, 8),

@@ -1,5 +1,5 @@
-//! What bitmap commands tell the journal, the watchers and the subscribers, and what they compute beside a slow model. Replies
-//! are tested by the conversations.
+//! Tests of propagation and notifications for bitmap commands, and comparisons with a naive model. Transcript tests
+//! cover the replies.
 
 use std::borrow::Cow;
 
@@ -41,7 +41,7 @@ fn changes_are_told_as_redis_tells_them() {
     }
 }
 
-/// The journal says it in words that older servers know too.
+/// The journal must contain only commands that older servers understand.
 #[test]
 fn changes_of_newer_operations_are_told_by_their_result() {
     let mut bench = Bench::new();
@@ -57,7 +57,7 @@ fn changes_of_newer_operations_are_told_by_their_result() {
     }
 }
 
-/// Bytes with long rows of equal bits.
+/// Generates bytes with long runs of equal bits.
 fn bytes(rng: &mut Rng, most: usize) -> Vec<u8> {
     let mut bytes = vec![[0x00, 0xff][rng.below(2)]; rng.below(most)];
     for _ in 0..rng.below(4) {
@@ -97,7 +97,7 @@ fn bits_of_a_range_are_counted_and_found() {
 fn strings_are_combined_bit_by_bit() {
     for seed in 0..400 {
         let mut rng = Rng::new(seed);
-        // Now and then they are longer than a block.
+        // Occasionally exceed the block size.
         let most = match seed % 40 {
             0 => 150_000,
             _ => [20, 5000][rng.below(2)],

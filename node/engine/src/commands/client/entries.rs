@@ -1,11 +1,10 @@
-//! The entries of CLIENT and its subcommands.
+//! Command table entries for CLIENT.
 
 use almandine_catalog::{Acl, Flags, Group, Note, Traits};
 
 use super::{kill, list, tracking};
 use crate::commands::{Command, Run};
 
-/// CLIENT.
 pub(in crate::commands) const CLIENT: Command = Command {
     name: "client",
     arity: -2,

@@ -1,10 +1,10 @@
-//! What CLIENT LIST and CLIENT KILL select by.
+//! Filters of CLIENT LIST and CLIENT KILL.
 
 use almandine_catalog::Fault;
 
 use crate::clients::{Client, Peer, Profile};
 
-/// Everything that is given must fit.
+/// Selects the clients that match every criterion that is set.
 #[derive(Debug, Default)]
 pub(super) struct Filter {
     pub(super) ids: Vec<i64>,
@@ -17,7 +17,6 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    /// Whether `client` is selected.
     pub(super) fn matches(&self, client: &Client, profile: &Profile, now_ms: i64) -> bool {
         let is = |wanted: &Option<Vec<u8>>, value: &[u8]| {
             wanted.as_ref().is_none_or(|wanted| wanted == value)
@@ -33,7 +32,7 @@ impl Filter {
     }
 }
 
-/// The class by which clients are filtered and limited.
+/// Returns the client's class, as used by TYPE filters and output buffer limits.
 fn kind_of(profile: &Profile) -> &'static str {
     match profile.peer {
         Peer::Primary => "master",

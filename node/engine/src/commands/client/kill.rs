@@ -81,7 +81,7 @@ fn kill_matching(call: &mut Call<'_>, filter: &Filter, skip_me: bool) -> usize {
     killed
 }
 
-/// Closes a connection; the one that asks gets its answer first.
+/// Closes a connection. The calling client receives its reply first.
 pub(in crate::commands) fn end(call: &mut Call<'_>, client: &Client) {
     if client.id == call.session.id() {
         call.session.closing = true;
@@ -91,8 +91,8 @@ pub(in crate::commands) fn end(call: &mut Call<'_>, client: &Client) {
     }
 }
 
-/// Nothing that follows may reach a killed connection, though its thread may hear of its end a little later. What it
-/// watches stays watched: an EXEC of it that is on the way must still fail.
+/// Unregisters a killed client at once, so that later commands cannot reach it before its thread closes the connection.
+/// Its keys stay watched, because an in-flight EXEC must still fail if they change.
 pub(crate) fn forget(clients: &Clients, others: &mut OtherClients, dbs: &mut Databases, id: u64) {
     clients.remove(id);
     others.pubsub.borrow_mut().drop_client(id);

@@ -54,7 +54,7 @@ pub(in crate::commands) fn list(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A line of CLIENT LIST, without its end; `arguments` = bytes of the request that runs.
+/// Formats a CLIENT LIST line without the newline. `argv_bytes` is the size of the client's current request.
 pub(crate) fn describe(
     client: &Client,
     profile: &Profile,
@@ -100,7 +100,7 @@ pub(crate) fn describe(
     )
 }
 
-/// The name of a user, which may hold anything but blanks: without what would move a terminal.
+/// Escapes control characters in a user name, which could otherwise manipulate the operator's terminal.
 fn shown(name: &[u8]) -> String {
     let text = String::from_utf8_lossy(name);
     let shown = |letter: char| match letter.is_control() {
@@ -110,7 +110,7 @@ fn shown(name: &[u8]) -> String {
     text.chars().map(shown).collect()
 }
 
-/// The letters of `flags=`; N = nothing special.
+/// Formats the `flags=` field; `N` means that no flag is set.
 fn flags(client: &Client, profile: &Profile) -> String {
     let letters = [
         (profile.monitors, 'O'),

@@ -1,4 +1,4 @@
-//! CLIENT: what connections say of themselves and of each other.
+//! The CLIENT command, which inspects and controls connections.
 
 mod entries;
 mod filter;
@@ -39,14 +39,14 @@ pub(in crate::commands) fn setname(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLIENT SETNAME and HELLO SETNAME.
+/// Sets the client name, for CLIENT SETNAME and HELLO SETNAME.
 pub(in crate::commands) fn rename(call: &Call<'_>, name: &[u8]) -> Result<(), Fault> {
     check_name(name)?;
     call.session.client.profile().name = name.to_vec();
     Ok(())
 }
 
-/// Whether `name` may be a name.
+/// Validates a client name.
 pub(in crate::commands) fn check_name(name: &[u8]) -> Result<(), Fault> {
     if is_plain(name) {
         return Ok(());
@@ -141,8 +141,7 @@ pub(in crate::commands) fn no_touch(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Valkey's import mode keeps expired and evictable keys while a data set is loaded; this node has no such mode yet, so
-/// only switching it off is possible.
+/// Accepts only OFF. Valkey's import mode, which suspends expiry and eviction during a bulk load, is not implemented.
 pub(in crate::commands) fn import_source(call: &mut Call<'_>) -> Outcome {
     if !call.args.is(2, "off") {
         return Err(Fault::new("ERR Server is not in import mode"));
@@ -222,7 +221,7 @@ fn on_or_off(args: Args<'_>) -> Result<bool, Fault> {
     }
 }
 
-/// Printable ASCII without blanks.
+/// Returns whether `text` is printable ASCII without spaces.
 fn is_plain(text: &[u8]) -> bool {
     text.iter().all(|byte| byte.is_ascii_graphic())
 }

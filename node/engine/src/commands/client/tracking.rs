@@ -1,4 +1,4 @@
-//! CLIENT TRACKING and what belongs to it; see [`crate::others::tracking`].
+//! CLIENT TRACKING and related subcommands; see [`crate::others::tracking`].
 
 use almandine_catalog::{Args, Fault};
 use almandine_protocol::Reply;
@@ -24,7 +24,8 @@ pub(in crate::commands) fn tracking(call: &mut Call<'_>) -> Outcome {
     if call.args.is(2, "on") {
         modes.check(call.session.tracking, call.others.tracking.get(id))?;
         call.session.tracking = modes.tracks(call.session.tracking);
-        // The batch may have begun before anybody tracked, and may still change what is read now.
+        // The batch may have started with no tracking clients, and its later commands may modify the keys that this
+        // client reads.
         call.changes.watched = true;
         let options = Options {
             redirect: modes.redirect,
@@ -82,7 +83,7 @@ fn parse<'a>(call: &Call<'a>) -> Result<Modes<'a>, Fault> {
 }
 
 impl Modes<'_> {
-    /// Whether they go together, and with how the client tracks already.
+    /// Checks that the modes are compatible with each other and with the client's current mode.
     fn check(&self, now: Tracks, tracker: Option<&Tracker>) -> Result<(), Fault> {
         let is_refused = |text| Err(Fault::new(text));
         if !self.broadcast && !self.prefixes.is_empty() {
@@ -140,7 +141,7 @@ impl Modes<'_> {
         Ok(())
     }
 
-    /// What the session remembers. That CLIENT CACHING was said lasts, if it was for the same mode.
+    /// Returns the session's new tracking state. A pending CLIENT CACHING is kept if the mode is unchanged.
     fn tracks(&self, now: Tracks) -> Tracks {
         match now {
             _ if self.broadcast => Tracks::Prefixes,
@@ -184,7 +185,7 @@ pub(in crate::commands) fn getredir(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// -1 = the client does not track; 0 = it is told itself.
+/// Returns the redirect target's ID, 0 if there is no redirect, or -1 if tracking is off.
 fn redirection(call: &Call<'_>) -> i64 {
     let tracker = call.others.tracking.get(call.session.id());
     tracker.map_or(-1, |tracker| tracker.redirect.unwrap_or(0) as i64)

@@ -1,4 +1,4 @@
-//! What a connection says of its next commands.
+//! READONLY, READWRITE and ASKING, which affect how a connection's commands are routed.
 
 use super::myself;
 use crate::commands::{Call, Outcome};
@@ -12,7 +12,7 @@ pub(super) fn readwrite(call: &mut Call<'_>) -> Outcome {
 }
 
 fn allow_replica(call: &mut Call<'_>, is_readonly: bool) -> Outcome {
-    // Without slots it is a word of those who follow redirections from a replica, as in Valkey.
+    // As in Valkey, clients with the `redirect` capability may use this outside cluster mode.
     if !call.session.follows_redirects {
         myself(call)?;
     }

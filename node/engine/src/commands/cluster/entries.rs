@@ -1,21 +1,21 @@
-//! The entries of this family.
+//! Command table entries for the cluster commands.
 
 use almandine_catalog::{Acl, Deprecated, Flags, Group, Note, Traits};
 
 use super::{client, members, quarantine, scan, show, slots, usage};
 use crate::commands::{Command, Handler, Run};
 
-/// Of those that change the cluster.
+/// Flags of the subcommands that change the cluster.
 const CHANGES: Flags = Flags::ADMIN
     .union(Flags::NO_ASYNC_LOADING)
     .union(Flags::STALE);
 const SHOWS: Flags = Flags::STALE;
-/// Tools look at a node that reads a copy, too.
+/// Tools also query nodes that are loading a dataset.
 const SHOWS_EARLY: Flags = Flags::LOADING.union(Flags::STALE);
 const INSPECTS: Flags = Flags::ADMIN.union(Flags::STALE);
 const INSPECTS_EARLY: Flags = INSPECTS.union(Flags::LOADING);
 
-/// What all have in common: no keys, no categories of their own.
+/// Builds an entry with no keys and no explicit ACL categories.
 const fn entry(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Command {
     Command {
         name,
@@ -30,7 +30,7 @@ const fn entry(name: &'static str, arity: i32, flags: Flags, run: Handler) -> Co
     }
 }
 
-/// The same, for people.
+/// Adds documentation to an entry.
 const fn told(
     summary: &'static str,
     complexity: &'static str,
@@ -51,7 +51,7 @@ const fn since(since: &'static str, entry: Command) -> Command {
 
 const RANGES: &str = "range=(start-slot:integer end-slot:integer)...";
 
-/// CLUSTER and what a connection says of itself.
+/// CLUSTER, CLUSTERSCAN, ASKING, READONLY and READWRITE.
 pub static COMMANDS: &[Command] = &[
     Command {
         acl: Acl::CONNECTION,

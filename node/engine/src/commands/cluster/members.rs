@@ -1,4 +1,4 @@
-//! Who is in the cluster, who follows whom, epochs.
+//! CLUSTER subcommands for membership, roles and epochs.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,8 @@ use super::{DISABLED, member, myself, named, propose, refused, topology, unknown
 use crate::cluster::change::{ClusterChange, Force};
 use crate::commands::{Call, Outcome};
 
-/// Inside a transaction the other node is not in the draft: whether it comes is decided by both.
+/// Requests a join. It needs both nodes' agreement, so later commands in the same transaction do not see the other
+/// node.
 pub(super) fn meet(call: &mut Call<'_>) -> Outcome {
     member(call)?;
     let args = call.args;
@@ -73,7 +74,7 @@ pub(super) fn replicate(call: &mut Call<'_>) -> Outcome {
     propose(call, Change::Replicate { node, primary })
 }
 
-/// A transaction cannot go on in a cluster that its node has left.
+/// Resets the node. Rejected in a transaction, which could not continue after the node has left its cluster.
 pub(super) fn reset(call: &mut Call<'_>) -> Outcome {
     let node = member(call)?;
     let args = call.args;
@@ -108,7 +109,7 @@ pub(super) fn reset(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The answer comes when it is done: `+OK` means that this node leads.
+/// Replies only after completion: `+OK` means that this node is now the primary.
 pub(super) fn failover(call: &mut Call<'_>) -> Outcome {
     let node = member(call)?;
     let args = call.args;
@@ -117,7 +118,7 @@ pub(super) fn failover(call: &mut Call<'_>) -> Outcome {
         3 if args.is(2, "force") => Force::Force,
         3 if args.is(2, "takeover") => Force::Takeover,
         3 if args.is(2, "abort") => {
-            // Either end of a hand-over may give it up.
+            // Either side of a switchover may abort it.
             call.cluster.want(ClusterChange::AbortFailover);
             call.reply.ok();
             return Ok(());
@@ -125,7 +126,7 @@ pub(super) fn failover(call: &mut Call<'_>) -> Outcome {
         3 => return Err(Fault::SYNTAX),
         _ => return Err(wrong_subcommand_syntax(args)),
     };
-    // A primary that has lost the majority goes on alone if it is told to take over.
+    // TAKEOVER lets a primary that has lost quorum continue alone.
     let is_primary = call
         .cluster
         .topology()

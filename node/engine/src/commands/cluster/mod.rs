@@ -1,18 +1,18 @@
-//! The cluster: what a node shows of it, and what it wants changed.
+//! Commands that inspect and change the cluster.
 //!
 //! ```text
-//!   show.rs    NODES, SLOTS, SHARDS, INFO, ... answer from the view
-//!   usage.rs   the keys of slots: COUNTKEYSINSLOT, GETKEYSINSLOT, SLOT-STATS
-//!   scan.rs    CLUSTERSCAN
-//!   slots.rs   ADDSLOTS, DELSLOTS, SETSLOT, ...
-//!   members.rs MEET, FORGET, REPLICATE, RESET, epochs
-//!   quarantine.rs what the node has set aside
-//!   client.rs  READONLY, READWRITE, ASKING
-//!   entries.rs the table
+//!   show.rs        NODES, SLOTS, SHARDS, INFO, ..., served from the local view
+//!   usage.rs       COUNTKEYSINSLOT, GETKEYSINSLOT, SLOT-STATS
+//!   scan.rs        CLUSTERSCAN
+//!   slots.rs       ADDSLOTS, DELSLOTS, SETSLOT, ...
+//!   members.rs     MEET, FORGET, REPLICATE, RESET, epochs
+//!   quarantine.rs  QUARANTINE
+//!   client.rs      READONLY, READWRITE, ASKING
+//!   entries.rs     command table entries
 //! ```
 //!
-//! Whoever changes something proposes it to the [`ClusterState`](crate::cluster::ClusterState); the reply that the handler writes is sent when
-//! the cluster has decided so.
+//! A handler proposes changes through [`ClusterState`](crate::cluster::ClusterState). Its reply is held until they are
+//! committed.
 
 mod client;
 mod entries;
@@ -38,7 +38,7 @@ use crate::cluster::errors::refused;
 const DISABLED: Fault = Fault::new("ERR This instance has cluster support disabled");
 const NOT_A_SLOT: Fault = Fault::new("ERR Invalid or out of range slot");
 
-/// This node's name, if it is in a cluster.
+/// Returns this node's ID, or an error outside cluster mode.
 fn myself(call: &Call<'_>) -> Result<NodeId, Fault> {
     let cluster_view = call.cluster.slots().ok_or(DISABLED)?;
     Ok(cluster_view.myself)
@@ -49,33 +49,33 @@ fn member(call: &Call<'_>) -> Result<NodeId, Fault> {
     Ok(call.cluster.cluster_view().ok_or(DISABLED)?.myself)
 }
 
-/// The topology with what this transaction has changed already.
+/// Returns the topology, including the current transaction's uncommitted changes.
 fn topology<'a>(call: &'a Call<'_>) -> Result<&'a Topology, Fault> {
     myself(call)?;
     call.cluster.topology().ok_or(DISABLED)
 }
 
-/// Wants a change; the reply is what comes of it.
+/// Proposes a change and writes its result as the reply.
 fn propose(call: &mut Call<'_>, change: Change) -> Outcome {
     let applied = call.cluster.propose(change).map_err(refused)?;
     call.reply.simple(&applied.to_string());
     Ok(())
 }
 
-/// The name of a node in argument `i`; none if no node can have it.
+/// Parses argument `i` as a node ID.
 fn named(args: Args<'_>, i: usize) -> Option<NodeId> {
     let text = std::str::from_utf8(args.at(i)).ok()?;
-    // Names are compared byte by byte, and all are written in lower case.
+    // IDs are lowercase and compared case-sensitively.
     let is_lower = !text.bytes().any(|byte| byte.is_ascii_uppercase());
     text.parse().ok().filter(|_| is_lower)
 }
 
-/// What argument `i` is called by someone who does not know it.
+/// Returns the "Unknown node" error for argument `i`.
 fn unknown(args: Args<'_>, i: usize) -> Fault {
     Fault::quoting("ERR Unknown node ", args.at(i), "")
 }
 
-/// A slot where slots are assigned.
+/// Parses argument `i` as a slot number.
 fn slot(args: Args<'_>, i: usize) -> Result<Slot, Fault> {
     let number = number::parse_i64(args.at(i));
     let number = number.and_then(|number| u16::try_from(number).ok());

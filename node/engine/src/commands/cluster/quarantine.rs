@@ -1,4 +1,4 @@
-//! What the node has set aside: LIST, SHOW, DROP.
+//! CLUSTER QUARANTINE: lists, shows and deletes files of unreplicated writes.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use super::show::write;
 use crate::commands::{Call, Outcome};
 use crate::quarantine::{Form, Kept, Quarantine};
 
-/// Requests that SHOW returns unless it is asked for more.
+/// Default number of requests that SHOW returns.
 const COUNT: usize = 100;
 
 pub(super) fn quarantine(call: &mut Call<'_>) -> Outcome {
@@ -65,7 +65,7 @@ fn show(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// `[OFFSET requests] [COUNT requests]`
+/// Parses `[OFFSET n] [COUNT n]`; both count requests.
 fn part(args: Args<'_>) -> Result<(usize, usize), Fault> {
     let (mut skipped, mut count) = (0, COUNT);
     for i in (4..args.len()).step_by(2) {
@@ -94,7 +94,7 @@ fn drop_file(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The file that is named.
+/// Looks up the quarantine file named by argument 3.
 fn named(args: Args<'_>) -> Result<(Quarantine, Kept), Fault> {
     let quarantine = Quarantine::default();
     let found = quarantine

@@ -1,8 +1,8 @@
-//! CLUSTERSCAN: one cursor over the keys of all shards.
+//! CLUSTERSCAN: iterates over the keys of all shards with one cursor.
 //!
-//! A cursor is `fingerprint-{tag}-position`. The tag hashes to the slot that is next, so clients route the cursor like a key. The
-//! position is one in that slot's table, and counts only where the fingerprint says that keys are hashed alike: after a failover
-//! or a restart the slot is scanned again from its start.
+//! A cursor has the form `fingerprint-{tag}-position`. The tag hashes to the next slot, so clients route the cursor
+//! like a key. The position refers to that slot's table and is valid only if the fingerprint matches the node's hash
+//! function. After a failover or restart, the slot is rescanned from the start.
 
 use std::sync::LazyLock;
 
@@ -32,7 +32,7 @@ static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     tags
 });
 
-/// Where a scan goes on.
+/// The point at which a scan resumes.
 #[derive(Debug, Clone, Copy)]
 struct Cursor {
     slot: Slot,
@@ -54,7 +54,7 @@ impl Cursor {
         })
     }
 
-    /// None = the scan is over.
+    /// Formats a cursor. `None` marks the end of the scan.
     fn print(cursor: Option<Self>, db: &Db) -> String {
         let Some(Cursor { slot, position }) = cursor else {
             return "0".to_owned();
@@ -67,13 +67,13 @@ impl Cursor {
     }
 }
 
-/// Names the hash function of a database, without telling clients a hash by which they could make keys collide.
+/// Identifies the database's hash function without revealing hashes that clients could use to craft collisions.
 fn fingerprint(db: &Db) -> String {
     let hashes = [b"a", b"b"].map(|key| db.hash_of(key).to_le_bytes());
     Sha1::from(hashes.as_flattened()).digest().to_string()[..8].to_owned()
 }
 
-/// The slot of all keys that match, if they have the same.
+/// Returns the slot of the keys that `pattern` can match, if they all share one.
 fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
     match pattern.iter().position(|byte| b"*?[\\".contains(byte)) {
         Some(wildcard) => Slot::of_prefix(&pattern[..wildcard]),
@@ -81,7 +81,7 @@ fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
     }
 }
 
-/// Those of SCAN, and SLOT.
+/// Parses the SCAN options plus SLOT.
 fn options(args: Args<'_>) -> Result<(Options<'_>, Option<Slot>), Fault> {
     let mut slot = None;
     let options = Options::parse_with(args, 2, Subject::Keys, |at| {
@@ -97,7 +97,7 @@ fn options(args: Args<'_>) -> Result<(Options<'_>, Option<Slot>), Fault> {
     Ok((options, slot))
 }
 
-/// An empty page whose cursor leads to the start of a slot, or ends the scan.
+/// Writes an empty page whose cursor points to the start of `slot`, or ends the scan if it is `None`.
 fn skip_to(slot: Option<Slot>, db: &Db, reply: &mut Reply<'_>) -> Outcome {
     let place = reply.reserve();
     reply.fill_page(place, &Cursor::print(slot.map(Cursor::start_of), db), 0);
@@ -146,7 +146,6 @@ fn clusterscan(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The entry.
 pub(super) const CLUSTERSCAN: Command = Command {
     name: "clusterscan",
     arity: -2,

@@ -1,4 +1,4 @@
-//! What this node shows of the cluster.
+//! Read-only CLUSTER subcommands.
 
 use almandine_catalog::Fault;
 use almandine_cluster::failover::Succession;
@@ -16,7 +16,7 @@ use crate::commands::help::help;
 use crate::commands::{Call, Outcome};
 use crate::replication::LinkState;
 
-/// Shows what this node knows at this moment, and what this transaction has changed already.
+/// Calls `show` with the node's current view, including the current transaction's uncommitted changes.
 pub(super) fn with_view<T>(
     call: &Call<'_>,
     show: impl FnOnce(&View<'_>, &Heard) -> T,
@@ -24,7 +24,7 @@ pub(super) fn with_view<T>(
     let (cluster, cluster_view) = (call.services.cluster(), call.cluster.slots());
     let (cluster, cluster_view) = cluster.zip(cluster_view).ok_or(DISABLED)?;
     let mut heard = cluster.heard();
-    // Nobody else needs to tell this node how far it is.
+    // This node's replication progress comes from local state.
     let own = heard.peers.entry(cluster_view.myself).or_default();
     own.offset = call.services.journal().offset();
     own.is_linked = call
@@ -87,7 +87,7 @@ pub(super) fn links(call: &mut Call<'_>) -> Outcome {
 
 pub(super) fn info(call: &mut Call<'_>) -> Outcome {
     let cluster_view = call.cluster.slots().ok_or(DISABLED)?;
-    // Whoever waits for "ok" sends requests or slots then: a primary that may not act yet would refuse the requests.
+    // Clients and tools start sending requests once they see "ok", but a primary without a lease would reject them.
     let leads = cluster_view.topology.leads(cluster_view.myself);
     let state = match leads && call.cluster.lacks_lease() {
         true => State::Fail,
@@ -115,7 +115,7 @@ pub(super) fn myid(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A witness is in no shard, and says so by an empty name.
+/// Replies with an empty string on a witness, which belongs to no shard.
 pub(super) fn myshardid(call: &mut Call<'_>) -> Outcome {
     let shard = with_view(call, |view, _| view.my_shard())?;
     let name = shard.map_or_else(String::new, |shard| shard.to_hex());
@@ -130,7 +130,7 @@ pub(super) fn keyslot(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Nodes do not report failures to each other: one is counted if this node does not hear the other.
+/// Nodes do not exchange failure reports, so the count is 1 if this node cannot reach the given node and 0 otherwise.
 pub(super) fn count_failure_reports(call: &mut Call<'_>) -> Outcome {
     myself(call)?;
     let node = named(call.args, 2).ok_or_else(|| unknown(call.args, 2))?;
@@ -144,7 +144,7 @@ pub(super) fn count_failure_reports(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Who decides, how far what is decided has come here, whom this node does not hear, and the last failovers.
+/// Reports Raft membership and log progress, unreachable nodes, and the latest failover of each shard.
 pub(super) fn voters(call: &mut Call<'_>) -> Outcome {
     let cluster_view = call.cluster.cluster_view().ok_or(DISABLED)?;
     let heard = call.services.cluster().ok_or(DISABLED)?.heard().clone();
@@ -193,7 +193,7 @@ pub(super) fn voters(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The last one of a shard.
+/// Describes the latest failover of a shard.
 fn failover(shard: ShardId, last: &Succession) -> Tree {
     Tree::Map(vec![
         ("shard", shard.to_hex().into()),
@@ -212,7 +212,7 @@ pub(super) fn show_help(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The lines of Redis 8.2, VOTERS, QUARANTINE, and ABORT.
+/// The help text of Redis 8.2, plus VOTERS, QUARANTINE and FAILOVER ABORT.
 const HELP: &[(&str, &[&str])] = &[
     (
         "COUNTKEYSINSLOT <slot>",

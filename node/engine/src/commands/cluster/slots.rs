@@ -1,4 +1,4 @@
-//! Who owns which slot.
+//! CLUSTER subcommands that change slot ownership.
 
 use almandine_catalog::Fault;
 use almandine_cluster::id::NodeId;
@@ -46,7 +46,7 @@ fn single(call: &Call<'_>) -> Result<Vec<Slot>, Fault> {
     (2..call.args.len()).map(|i| slot(call.args, i)).collect()
 }
 
-/// The ranges in their order; one slot may be in several, which is an error of its own.
+/// Expands the range arguments in order. Duplicates are kept so that the caller can report them.
 fn ranges(call: &Call<'_>) -> Result<Vec<Slot>, Fault> {
     myself(call)?;
     if call.args.len() % 2 == 1 {
@@ -97,7 +97,7 @@ fn stranger(call: &Call<'_>) -> Fault {
     Fault::quoting("ERR I don't know about node ", call.args.at(4), "")
 }
 
-/// Whether the slot is this node's, which leads a shard.
+/// Returns whether `node` is the primary of the shard that owns `slot`.
 fn owns(call: &Call<'_>, node: NodeId, slot: Slot) -> Result<bool, Fault> {
     let owner = topology(call)?.owner(slot);
     Ok(owner.is_some_and(|(_, shard)| shard.primary == node))
@@ -123,7 +123,7 @@ fn importing(call: &mut Call<'_>, node: NodeId, slot: Slot) -> Outcome {
     }
 }
 
-/// Only this node knows whether it has keys left that would be lost.
+/// Handles SETSLOT NODE. The check for remaining keys is made here, because only this node knows about them.
 fn give(call: &mut Call<'_>, by: NodeId, slot: Slot) -> Outcome {
     let to = named(call.args, 4).ok_or_else(|| unknown(call.args, 4))?;
     let is_leader = topology(call)?.leads(to);

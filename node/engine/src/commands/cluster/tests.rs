@@ -1,4 +1,4 @@
-//! CLUSTER commands on a node of a cluster that is made by hand: three shards, and a replica of the first.
+//! Tests of CLUSTER commands against a fixed topology: three shards, the first of which has a replica.
 
 use almandine_cluster::machine::Order;
 use almandine_cluster::topology::Change;
@@ -7,7 +7,7 @@ use crate::cluster::change::ClusterChange;
 use crate::cluster::testing::{cluster_view, name};
 use crate::commands::testing::Bench;
 
-/// What the last command wants, in the words of the log.
+/// Returns the pending cluster changes in `Debug` form.
 fn wanted(bench: &Bench) -> Vec<String> {
     let told = |wanted: &ClusterChange| match wanted {
         ClusterChange::Orders(orders) => orders.iter().map(|order| format!("{order:?}")).collect(),
@@ -23,7 +23,7 @@ fn expect(bench: &mut Bench, conversation: &[(&str, &str)]) {
     }
 }
 
-/// What a primary with slots refuses, in the words of Redis 8.2.
+/// Commands that a primary with slots rejects, with the error texts of Redis 8.2.
 const REFUSED: &[(&str, &str)] = &[
     ("CLUSTER MEET a b", "-ERR Invalid base port specified: b"),
     (

@@ -1,4 +1,4 @@
-//! The keys of slots.
+//! CLUSTER subcommands that count and list the keys in slots.
 
 use almandine_catalog::Fault;
 use almandine_catalog::index::wrong_subcommand_syntax;
@@ -65,7 +65,7 @@ pub(super) fn slot_stats(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// `[LIMIT limit] [ASC|DESC]`, each at most once.
+/// Parses `[LIMIT limit] [ASC|DESC]`; each may appear once.
 fn ordering(call: &Call<'_>) -> Result<(Order, usize), Fault> {
     const MOST: i64 = almandine_cluster::slot::SLOTS as i64;
     let args = call.args;

@@ -1,4 +1,4 @@
-//! BLESS: keys that are never evicted, as in Redis 8.12.
+//! BLESS: protects keys from eviction, as in Redis 8.12.
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec};
@@ -6,9 +6,9 @@ use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec};
 use crate::commands::scan::{self, Options};
 use crate::commands::{Call, Command, Outcome, Run};
 
-/// Keys that BLESS SCAN shows at a time, unless it is told.
+/// Default COUNT of BLESS SCAN.
 const COUNT: usize = 1024;
-/// The only flag there is.
+/// The only supported flag.
 const FLAG: &str = "no-evict";
 
 fn set(call: &mut Call<'_>) -> Outcome {
@@ -77,7 +77,6 @@ const PART: Command = Command {
     ..Command::PLAIN
 };
 
-/// The entry.
 pub(super) const BLESS: Command = Command {
     name: "bless",
     arity: -2,

@@ -1,4 +1,4 @@
-//! DUMP and RESTORE: values on their way between servers.
+//! DUMP and RESTORE, which serialize values for transfer between servers.
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, Note};
@@ -26,7 +26,7 @@ pub(super) fn dump(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// What may stand behind the payload.
+/// The options of RESTORE.
 #[derive(Debug, Clone, Copy, Default)]
 struct Options {
     replaces: bool,
@@ -79,7 +79,7 @@ pub(super) fn restore(call: &mut Call<'_>) -> Outcome {
     let expire_at = match (ttl, options.is_absolute) {
         (0, _) => None,
         (at, true) => Some(at),
-        // As in Redis, a time beyond the end of time has been.
+        // As in Redis, an overflowing expiry time wraps into the past.
         (ttl, false) => Some(call.now_ms.wrapping_add(ttl)),
     };
     match expire_at {
@@ -96,7 +96,7 @@ pub(super) fn restore(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// In Redis's words, but for values that Redis has and we have not.
+/// Maps a decoding error to Redis's error text, adding detail for value types that Almandine does not support.
 fn refusal(error: rdb::DumpError, key: &[u8]) -> Fault {
     match error {
         rdb::DumpError::Footer(_) => BAD_FOOTER,
@@ -112,7 +112,7 @@ fn put(call: &mut Call<'_>, value: Value, expire_at: Option<i64>, options: Optio
     let (key, payload) = (call.args.at(1), call.args.at(3));
     let compression = call.params.rdb_compression();
     let db = &mut call.dbs[call.db];
-    // Nothing of the old key stays, not even how often it was used.
+    // Delete the old key so that its LRU/LFU data is discarded too.
     let is_kept = db.is_kept(key) == Some(true);
     let (old, new) = (call.changes.kind_before(db, key), value.kind());
     db.delete(key);
@@ -127,7 +127,8 @@ fn put(call: &mut Call<'_>, value: Value, expire_at: Option<i64>, options: Optio
     if !counts_from_now && is_portable {
         return;
     }
-    // Who follows the journal may be older than the server that has made this payload, and has another clock.
+    // Replicas and AOF readers may be older than the payload's producer, and their clocks differ. Propagate a portable
+    // payload and an absolute time.
     let mut own = Vec::new();
     if !is_portable && let Some(value) = db.view(key) {
         rdb::dump_for(call.params.rdb_readers(), value, compression, &mut own);
@@ -145,7 +146,6 @@ fn put(call: &mut Call<'_>, value: Value, expire_at: Option<i64>, options: Optio
     call.changes.journal(&command);
 }
 
-/// RESTORE.
 pub(super) const RESTORE: Command = Command {
     name: "restore",
     arity: -4,
@@ -167,7 +167,7 @@ pub(super) const RESTORE: Command = Command {
     ..Command::PLAIN
 };
 
-/// What MIGRATE of another server says in place of RESTORE: the slot of the key is on its way here.
+/// The variant of RESTORE that MIGRATE sends to a node that is importing the key's slot.
 pub(super) const RESTORE_ASKING: Command = Command {
     name: "restore-asking",
     flags: RESTORE.flags.union(Flags::ASKING),
@@ -238,7 +238,7 @@ mod tests {
         assert_eq!(bench.run("OBJECT IDLETIME k"), ":0\r\n");
     }
 
-    /// Redis 8.10 passes compact hashes on without a checksum.
+    /// Redis 8.10 propagates compact hashes without a checksum.
     #[test]
     fn payloads_without_a_checksum_are_taken_and_values_without_a_place_are_named() {
         let mut bench = Bench::new();

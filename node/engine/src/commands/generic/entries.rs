@@ -1,4 +1,4 @@
-//! The entries of this family.
+//! Command table entries for commands on keys of any type.
 
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::keys::KeyParser;
@@ -7,7 +7,6 @@ use almandine_catalog::{Acl, Begin, Find, Flags, Group, KeyFlags, KeySpec, Note}
 use super::{bless, dump, expire, migrate, sort};
 use crate::commands::{Command, Run};
 
-/// Keys of any type.
 pub static COMMANDS: &[Command] = &[
     bless::BLESS,
     Command {

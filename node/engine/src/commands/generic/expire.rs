@@ -1,4 +1,4 @@
-//! How long keys live.
+//! Commands that set, read and remove key TTLs.
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Args, Fault};
@@ -92,7 +92,7 @@ impl Conditions {
         Ok(conditions)
     }
 
-    /// A key without expiry lives longer than any.
+    /// Returns whether the expiry may change from `old` to `new`. A missing TTL counts as infinite.
     fn allow(self, old: Option<i64>, new: i64) -> bool {
         let forbidden = [
             self.if_none && old.is_some(),
@@ -135,7 +135,7 @@ pub(super) fn pexpiretime(call: &mut Call<'_>) -> Outcome {
     answer(call, |at| at)
 }
 
-/// -2 = no such key, -1 = it lives for ever.
+/// Replies with the converted expiry time, -2 if the key is missing, or -1 if it has no TTL.
 fn answer(call: &mut Call<'_>, of: impl Fn(i64) -> i64) -> Outcome {
     let time = match call.dbs[call.db].expire_at(call.args.at(1)) {
         None => -2,

@@ -1,7 +1,7 @@
-//! MIGRATE: keys move to another server.
+//! MIGRATE: moves keys to another server.
 //!
-//! The shard sends what RESTORE needs and lets the client wait; nobody changes the keys until the other server has
-//! answered. Then those that it has taken are removed here.
+//! The shard serializes the keys as RESTORE requests and blocks the client. The keys cannot be modified until the
+//! target replies. Those that the target accepted are then deleted locally.
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{
@@ -15,10 +15,10 @@ use crate::node::orders::{Migrate, Order};
 use crate::others::migrations::Migration;
 use crate::others::wait::Wait;
 
-/// Milliseconds where the request names no time above zero.
+/// Used if the request's timeout is not positive.
 const TIMEOUT_MS: u64 = 1000;
 
-/// What stands behind the timeout.
+/// The options of MIGRATE.
 #[derive(Debug, Default)]
 struct Options<'a> {
     copies: bool,
@@ -112,7 +112,7 @@ fn migrate(call: &mut Call<'_>) -> Outcome {
     call.wait(Wait::for_others())
 }
 
-/// Appends the RESTORE of a key that is there.
+/// Appends a RESTORE request for an existing key.
 fn restore(call: &mut Call<'_>, key: &[u8], replaces: bool, requests: &mut Vec<u8>) {
     let (compression, now_ms, db) = (
         call.params.rdb_compression(),
@@ -127,7 +127,7 @@ fn restore(call: &mut Call<'_>, key: &[u8], replaces: bool, requests: &mut Vec<u
     if let Some(value) = db.view(key) {
         rdb::dump_for(call.params.rdb_readers(), value, compression, &mut payload);
     }
-    // In a cluster the slot is on its way there, and not there yet.
+    // In cluster mode, the target is still importing the slot.
     let name = match call.services.mode().shows_slots() {
         false => b"RESTORE".as_slice(),
         true => b"RESTORE-ASKING",
@@ -137,7 +137,6 @@ fn restore(call: &mut Call<'_>, key: &[u8], replaces: bool, requests: &mut Vec<u
     write_request(words.into_iter(), requests);
 }
 
-/// The entry.
 pub(super) const MIGRATE: Command = Command {
     name: "migrate",
     arity: -6,

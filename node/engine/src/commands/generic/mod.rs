@@ -45,7 +45,7 @@ fn copy(call: &mut Call<'_>) -> Outcome {
     }
     let old = call.changes.kind_before(&mut call.dbs[target_db], target);
     if is_possible && !is_free {
-        // The copy is a new value: nothing is known of how it is used.
+        // Delete first, so that the copy starts with fresh LRU/LFU data.
         call.dbs[target_db].delete(target);
     }
     if is_possible && let Some((value, expire_at)) = call.dbs[call.db].duplicate(source) {
@@ -59,12 +59,12 @@ fn copy(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A replica that is a Redis could not follow.
+/// COPY of a vector set is rejected because a Redis replica could not apply it.
 const NOT_COPIED: Fault = Fault::new("ERR not supported for this module key");
 const SAME_OBJECT: Fault = Fault::new("ERR source and destination objects are the same");
 
 fn move_(call: &mut Call<'_>) -> Outcome {
-    // Valkey 9.2
+    // REPLACE comes from Valkey 9.2.
     let replaces = match call.args.len() {
         3 => false,
         4 if call.args.is(3, "replace") => true,
@@ -102,7 +102,7 @@ fn del(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Elements above which UNLINK leaves a value to the thread that drops such things.
+/// UNLINK frees values with more elements than this on the lazyfree thread.
 const DROPPED_HERE: usize = 64;
 
 fn unlink(call: &mut Call<'_>) -> Outcome {
@@ -131,7 +131,7 @@ fn exists(call: &mut Call<'_>) -> Outcome {
 }
 
 fn touch(call: &mut Call<'_>) -> Outcome {
-    // TOUCH is the one command that moves the clock for a client that asked not to.
+    // TOUCH updates the access time even under CLIENT NO-TOUCH.
     call.dbs.set_touches(true);
     let mut count = 0;
     call.for_keys(1, 1, |call, key, _| {
@@ -182,7 +182,7 @@ fn renamenx(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Value and time to live go to the new name; false if that is taken and must not be replaced.
+/// Moves the value and TTL to the new key. Returns `false` if that key exists and `replaces` is not set.
 fn change_name(call: &mut Call<'_>, replaces: bool) -> Result<bool, Fault> {
     let (source, target) = (call.args.at(1), call.args.at(2));
     let db = &mut call.dbs[call.db];
@@ -231,7 +231,7 @@ fn object_encoding(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// What OBJECT ENCODING says of a key; leaves no trace.
+/// Returns the OBJECT ENCODING of a key without updating its access time.
 pub(crate) fn encoding(db: &mut Db, key: &[u8]) -> Option<&'static str> {
     let string = db.string_encoding(key).map(|encoding| match encoding {
         StringEncoding::Int => "int",

@@ -1,4 +1,4 @@
-//! SORT: the elements of a list, set or sorted set in another order, or what other keys say of them.
+//! SORT and SORT_RO: sort a list, set or sorted set, optionally with weights and values from other keys.
 
 use std::cmp::Ordering;
 
@@ -11,24 +11,24 @@ use almandine_storage::{Db, Kind, List, Set, StrRef, Value, ValueRef};
 use crate::acl::{Access, Request};
 use crate::commands::{Call, Outcome, table};
 
-/// The options.
+/// The options of SORT.
 #[derive(Debug, Default)]
 struct Query<'a> {
     by: Option<&'a [u8]>,
     gets: Vec<&'a [u8]>,
     offset: i64,
-    /// Negative = all.
+    /// Maximum number of elements; negative means unlimited.
     count: i64,
     descending: bool,
     alpha: bool,
     store: Option<&'a [u8]>,
 }
 
-/// What an element is sorted by.
+/// An element's sort key.
 #[derive(Debug)]
 enum Weight {
     Number(f64),
-    /// None = the key that BY names does not exist.
+    /// `None` if the key referenced by BY does not exist.
     Text(Option<Vec<u8>>),
 }
 
@@ -44,14 +44,14 @@ pub(super) fn sort_ro(call: &mut Call<'_>) -> Outcome {
 
 fn run(call: &mut Call<'_>, query: &Query<'_>) -> Outcome {
     let db = &mut call.dbs[call.db];
-    // Redis unpacks a sorted set to sort it, and leaves it so.
+    // Redis permanently converts a sorted set out of its compact encoding to sort it.
     if let Ok(Some(zset)) = db.zset_mut(call.args.at(1)) {
         zset.index(call.rng);
     }
     let elements = read(db, call.args.at(1), query)?;
     let is_set = matches!(db.peek(call.args.at(1)), Some(ValueRef::Set(_)));
     let mut elements = elements;
-    // A set has no order of its own, so what is stored of it unsorted is sorted all the same.
+    // Set iteration order is undefined, so STORE sorts a set even if BY disables sorting.
     let keeps_order = query.keeps_order() && !(is_set && query.store.is_some());
     if !keeps_order {
         elements = ordered(db, elements, query, is_set && query.keeps_order())?;
@@ -149,13 +149,13 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// BY a name without a star: do not sort.
+    /// Returns whether sorting is disabled by a BY pattern without `*`.
     fn keeps_order(&self) -> bool {
         self.by.is_some_and(|pattern| !pattern.contains(&b'*'))
     }
 }
 
-/// No argument tells which keys a pattern makes: whoever uses one must be allowed to read all.
+/// Requires read access to all keys, because the keys that a pattern expands to are not known in advance.
 fn check_rights(option: &str, call: &Call<'_>) -> Outcome {
     let login = &call.session.login;
     if login.access() == Access::Full {
@@ -176,11 +176,11 @@ fn check_rights(option: &str, call: &Call<'_>) -> Outcome {
     }
 }
 
-/// In a cluster all keys that a pattern makes must be where the sorted one is.
+/// In cluster mode, requires every key that the pattern can expand to to be in the sorted key's slot.
 fn check_slot(option: &str, pattern: &[u8], slot: Option<Slot>) -> Result<(), Fault> {
     let Some(slot) = slot else { return Ok(()) };
     let star = pattern.iter().position(|byte| *byte == b'*');
-    // Whatever stands for the star, the tag before it decides.
+    // A hash tag before the `*` fixes the slot for every substitution.
     let is_fixed = star.is_none_or(|star| Slot::of_prefix(&pattern[..star]).is_some());
     match is_fixed && Slot::of(pattern) == slot {
         true => Ok(()),
@@ -215,7 +215,7 @@ fn read(db: &mut Db, key: &[u8], query: &Query<'_>) -> Result<Vec<Vec<u8>>, Faul
     }
 }
 
-/// `by_name`: an unsorted set that is to be stored is sorted by its members' names.
+/// Sorts the elements. `by_name` forces lexicographic order, for storing a set when BY disables sorting.
 fn ordered(
     db: &mut Db,
     elements: Vec<Vec<u8>>,
@@ -271,7 +271,7 @@ fn cut(mut elements: Vec<Vec<u8>>, query: &Query<'_>) -> Vec<Vec<u8>> {
     elements.split_off(start)
 }
 
-/// The value that `pattern` names for an element: `#` the element itself, `key_*` a string, `key_*->field` a field of a hash.
+/// Resolves `pattern` for an element: `#` is the element itself, `key_*` a string and `key_*->field` a hash field.
 fn look_up(db: &mut Db, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
     if pattern == b"#" {
         return Some(element.to_vec());

@@ -1,5 +1,4 @@
-//! What commands for keys of any type tell the journal, the watchers and the subscribers. Replies are tested by the
-//! conversations.
+//! Tests of propagation and notifications for generic key commands. Transcript tests cover the replies.
 
 use crate::commands::testing::Bench;
 

@@ -1,14 +1,14 @@
-//! Where a search looks: what lies there, and which cells cover it.
+//! Search areas: containment tests and the geohash cells that cover an area.
 
 use std::f64::consts::FRAC_PI_2;
 
 use super::place::{BITS_MAX, Cell, DEGREE, Degrees, EARTH_RADIUS_M, GridRange, LATITUDES, Point};
 use super::polygon::Polygon;
 
-/// Half the way around the earth on a web map, in metres.
+/// Half the width of the Web Mercator map, in metres.
 const MAP_HALF_M: f64 = 20_037_726.37;
 
-/// The cells that are searched, by columns to the east and rows to the north of the middle one; members are found in this order.
+/// `(east, north)` offsets of the cells around the centre cell. Their order determines the order of unsorted results.
 const AROUND: [(i32, i32); 8] = [
     (0, 1),
     (0, -1),
@@ -20,7 +20,7 @@ const AROUND: [(i32, i32); 8] = [
     (-1, -1),
 ];
 
-/// What a [`ScoreBounds`] is larger than the area, for distances are rounded: a part of it, and degrees.
+/// Relative and absolute margins added to [`ScoreBounds`] to allow for rounding errors.
 const SLACK: f64 = 1.0 + 1e-9;
 const SLACK_DEGREES: f64 = 1e-6;
 
@@ -29,12 +29,12 @@ const SLACK_DEGREES: f64 = 1e-6;
 pub(super) struct Area {
     center: Point,
     shape: Shape,
-    /// Metres of the unit in which sizes and distances are told.
+    /// Metres per unit of the request's sizes and distances.
     pub(super) unit_m: f64,
     reach: ScoreBounds,
 }
 
-/// The form of an area; sizes in its unit.
+/// The shape of an area, with sizes in the area's unit.
 #[derive(Debug)]
 pub(super) enum Shape {
     Circle { radius: f64 },
@@ -42,15 +42,15 @@ pub(super) enum Shape {
     Polygon(Polygon),
 }
 
-/// The least and the greatest degrees of an area. Near a pole, or of a very large area, they may be any.
+/// The bounding box of an area. It may be out of range near a pole or for a very large area.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounds {
     pub(super) longitudes: Degrees,
     pub(super) latitudes: Degrees,
 }
 
-/// No place of the area has a score beyond these. Most members that a search sees are refused by this, which costs next to nothing
-/// beside a distance.
+/// A bounding box that is tested directly on scores. It rejects most candidates at a fraction of the cost of computing
+/// a distance.
 #[derive(Debug, Clone, Copy)]
 struct ScoreBounds {
     columns: GridRange,
@@ -58,7 +58,6 @@ struct ScoreBounds {
 }
 
 impl Area {
-    /// The area of this shape around `center`.
     pub(super) fn new(center: Point, shape: Shape, unit_m: f64) -> Area {
         let reach = ScoreBounds::of(center, &shape, unit_m);
         Area {
@@ -69,12 +68,12 @@ impl Area {
         }
     }
 
-    /// A polygon, which has a centre of its own; distances from it are in metres.
+    /// Creates an area centred on the polygon's centroid, with distances in metres.
     pub(super) fn of_polygon(polygon: Polygon) -> Area {
         Area::new(polygon.center(), Shape::Polygon(polygon), 1.0)
     }
 
-    /// The metres between the centre and the place of a score, if it lies in the area.
+    /// Returns the distance in metres from the centre to the point encoded by `score`, if that point is in the area.
     pub(super) fn distance_within(&mut self, score: f64) -> Option<f64> {
         if !self.reach.rows.contains(score) || !self.reach.columns.contains(score) {
             return None;
@@ -100,15 +99,15 @@ impl Area {
         }
     }
 
-    /// Whether the search was given up because it would have taken too long; then places of the area may be missing.
+    /// Returns whether the search exceeded its work limit, in which case results may be missing.
     pub(super) fn is_given_up(&self) -> bool {
         matches!(&self.shape, Shape::Polygon(polygon) if polygon.is_given_up())
     }
 
-    /// The cells to search, each once: the one around the centre, and those beside it that the area may reach.
+    /// Returns the distinct cells to search: the centre cell and the neighbours that the area may overlap.
     pub(super) fn cells(&self) -> Vec<Cell> {
         let bounds = self.bounds();
-        // The centre of a polygon around a pole may lie where no place does.
+        // The centre of a polygon around a pole may be outside the valid latitudes.
         let center = Point {
             latitude: LATITUDES.clamp(self.center.latitude),
             ..self.center
@@ -131,7 +130,7 @@ impl Area {
         cells.push(middle);
         for (east, north) in AROUND {
             let cell = middle.neighbour(east, north);
-            // In the coarsest grid both neighbours of a cell are one.
+            // In the coarsest grid, opposite neighbours are the same cell.
             let is_same = cells.len() > 1 && cells.last() == Some(&cell);
             if is_reached(east, north) && !is_same {
                 cells.push(cell);
@@ -153,7 +152,7 @@ impl Area {
             latitude,
         } = self.center;
         let north = half_height / EARTH_RADIUS_M / DEGREE;
-        // Meridians are nearest to each other at the end that is nearer to a pole.
+        // Meridians are closest together at the edge nearer the pole.
         let narrow = match latitude < 0.0 {
             true => latitude - north,
             false => latitude + north,
@@ -171,7 +170,7 @@ impl Area {
         }
     }
 
-    /// How far the area reaches from its centre.
+    /// Returns the area's maximum extent from its centre.
     fn radius_m(&self, bounds: &Bounds) -> f64 {
         match &self.shape {
             Shape::Circle { radius } => radius * self.unit_m,
@@ -201,7 +200,7 @@ impl Bounds {
         })
     }
 
-    /// Whether they end beyond the cells beside `cell`.
+    /// Returns whether the bounds extend beyond the neighbours of `cell`.
     fn end_beyond(&self, cell: Cell) -> bool {
         cell.neighbour(0, 1).latitudes().max < self.latitudes.max
             || cell.neighbour(0, -1).latitudes().min > self.latitudes.min
@@ -217,7 +216,7 @@ impl ScoreBounds {
         let angle = |size: f64| size * unit_m / EARTH_RADIUS_M;
         let latitude = center.latitude.abs() * DEGREE;
         let (east, north) = match shape {
-            // Where a meridian touches the circle, the three sides of a triangle with a right angle are known.
+            // The tangent meridian forms a right spherical triangle with the centre and the pole.
             Shape::Circle { radius } => {
                 let angle = angle(*radius);
                 let east = match angle + latitude < FRAC_PI_2 {
@@ -226,7 +225,7 @@ impl ScoreBounds {
                 };
                 (east, angle)
             }
-            // A parallel is as long as the rectangle is wide; the shortest one that has places decides.
+            // The width spans the most longitude on the shortest valid parallel in the rectangle.
             Shape::Rectangle { width, height } => {
                 let (quarter, north) = (angle(*width) / 4.0, angle(*height) / 2.0);
                 let narrowest = (latitude + north).min(LATITUDES.max * DEGREE);
@@ -252,7 +251,7 @@ impl ScoreBounds {
     }
 }
 
-/// The angle that has this sine, or a little more; infinite if none has.
+/// Returns the arcsine plus a small margin, or infinity if it is undefined.
 fn arcsine(sine: f64) -> f64 {
     let sine = sine * SLACK;
     match sine < 1.0 {
@@ -261,7 +260,8 @@ fn arcsine(sine: f64) -> f64 {
     }
 }
 
-/// Bits of the finest grid in which a cell and those beside it mostly cover a circle. Near the poles cells are narrow.
+/// Estimates the precision of the finest grid in which a cell and its neighbours cover the radius. Uses a coarser grid
+/// near the poles, where cells are narrow.
 fn grid_bits(mut radius_m: f64, latitude: f64) -> u32 {
     if radius_m == 0.0 {
         return BITS_MAX;

@@ -1,4 +1,4 @@
-//! The entries of this family.
+//! Command table entries for the geospatial commands.
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{Acl, Begin, Deprecated, Find, Flags, Group, KeyFlags, KeySpec, Note};
@@ -10,7 +10,7 @@ const SOURCE: KeySpec = KeySpec::key(1, KeyFlags::RO.union(KeyFlags::ACCESS));
 const SEARCH_COMPLEXITY: &str =
     "O(log(M)+N) where M is the number of members and N that of those in the cells around the area";
 
-/// The key behind an option of a radius. Incomplete, for the last of several wins.
+/// Builds the key spec for STORE or STOREDIST. It is incomplete because the last occurrence of the option wins.
 const fn stored_behind(word: &'static str, from: i32) -> KeySpec {
     KeySpec {
         flags: KeyFlags::OW
@@ -25,7 +25,6 @@ const fn stored_behind(word: &'static str, from: i32) -> KeySpec {
     }
 }
 
-/// Places on the earth.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "geoadd",
@@ -186,7 +185,7 @@ pub static COMMANDS: &[Command] = &[
                by=<circle=(BYRADIUS radius:double unit=<M|KM|FT|MI>)|box=(BYBOX width:double height:double unit=<M|KM|FT|MI>)|\
                polygon=(BYPOLYGON num-vertices:integer vertices=(longitude:double latitude:double)...)> \
                [order=<ASC|DESC>] [count-block=(COUNT count:integer [ANY])] [WITHCOORD] [WITHDIST] [WITHHASH]",
-        // Of Valkey; Redis has none.
+        // BYPOLYGON is a Valkey extension, so this is a Valkey version.
         notes: &[Note::on("by/polygon").since("9.0.0")],
         run: Run::Shard(search::geosearch),
         ..Command::PLAIN
@@ -208,7 +207,7 @@ pub static COMMANDS: &[Command] = &[
                by=<circle=(BYRADIUS radius:double unit=<M|KM|FT|MI>)|box=(BYBOX width:double height:double unit=<M|KM|FT|MI>)|\
                polygon=(BYPOLYGON num-vertices:integer vertices=(longitude:double latitude:double)...)> \
                [order=<ASC|DESC>] [count-block=(COUNT count:integer [ANY])] [STOREDIST]",
-        // Of Valkey; Redis has none.
+        // BYPOLYGON is a Valkey extension, so this is a Valkey version.
         notes: &[Note::on("by/polygon").since("9.0.0")],
         run: Run::Shard(search::geosearchstore),
         ..Command::PLAIN

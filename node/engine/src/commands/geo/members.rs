@@ -1,4 +1,4 @@
-//! Adding places, and asking where members are.
+//! GEOADD, GEOPOS, GEOHASH and GEODIST.
 
 use almandine_catalog::{Args, Fault};
 use almandine_protocol::Reply;
@@ -9,7 +9,7 @@ use super::{place, unit_m};
 use crate::commands::sorted_set::add::{self, Flavour};
 use crate::commands::{Call, Outcome};
 
-/// Adds members with the scores of their places. Files and replicas get ZADD.
+/// Adds members with geohash scores. Propagated as ZADD.
 pub(super) fn geoadd(call: &mut Call<'_>) -> Outcome {
     let args = call.args;
     let (flavour, at) = parse_flavour(args)?;
@@ -39,7 +39,7 @@ pub(super) fn geoadd(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// NX, XX and CH, and where the first place stands.
+/// Parses NX, XX and CH. Also returns the index of the first coordinate argument.
 fn parse_flavour(args: Args<'_>) -> Result<(Flavour, usize), Fault> {
     let (mut flavour, mut i) = (Flavour::default(), 2);
     while i < args.len() {
@@ -73,7 +73,7 @@ pub(super) fn geohash(call: &mut Call<'_>) -> Outcome {
     })
 }
 
-/// An array with what `tell` says of the place of each member; one that is not there has none.
+/// Replies with an array, calling `write` with each member's position, or `None` for a missing member.
 fn each_member(call: &mut Call<'_>, tell: impl Fn(&mut Reply<'_>, Option<Point>)) -> Outcome {
     let zset = call.dbs[call.db].zset(call.args.at(1))?;
     call.reply.array(call.args.len() - 2);

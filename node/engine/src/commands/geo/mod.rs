@@ -1,12 +1,12 @@
-//! Places on the earth, kept as the scores of a sorted set.
+//! Geospatial commands. Coordinates are stored as geohash scores in a sorted set.
 //!
 //! ```text
-//!   members.rs  GEOADD, and what is asked of members by name
-//!   search.rs   GEOSEARCH, GEORADIUS and their kin
-//!   query.rs      what they are asked
-//!   area.rs       where they look, and in which cells
-//!   polygon.rs    areas with corners
-//!   place.rs    places, cells, scores, distances
+//!   members.rs  GEOADD and lookups by member
+//!   search.rs   GEOSEARCH, GEORADIUS and their variants
+//!   query.rs    parsing of search options
+//!   area.rs     search areas and the cells that cover them
+//!   polygon.rs  polygonal areas
+//!   point.rs    points, cells, scores and distances
 //! ```
 
 mod area;
@@ -25,7 +25,7 @@ use self::place::{LATITUDES, LONGITUDES, Point};
 
 pub use self::entries::COMMANDS;
 
-/// The place whose longitude is argument `i` and whose latitude follows.
+/// Parses the longitude at argument `i` and the latitude after it.
 fn place(args: Args<'_>, i: usize) -> Result<Point, Fault> {
     let (longitude, latitude) = (args.double(i)?, args.double(i + 1)?);
     if LONGITUDES.contains(longitude) && LATITUDES.contains(latitude) {
@@ -39,7 +39,7 @@ fn place(args: Args<'_>, i: usize) -> Result<Point, Fault> {
     )))
 }
 
-/// How many metres the unit has that argument `i` names.
+/// Parses the unit at argument `i` and returns its length in metres.
 fn unit_m(args: Args<'_>, i: usize) -> Result<f64, Fault> {
     let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
     let found = units.into_iter().find(|(name, _)| args.is(i, name));

@@ -1,22 +1,22 @@
-//! Places, and the numbers of the cells they lie in.
+//! Geohash encoding of points and grid cells.
 //!
-//! A grid divides the earth into as many columns as rows, two to the power of its bits. The number of a cell takes bits of its
-//! column and of its row in turn, so that cells with one beginning are neighbours: all places in a cell of a coarse grid have
-//! scores in one range. A score is the number of a cell in the finest grid.
+//! A grid divides the earth into `2^bits` columns and as many rows. A cell's number interleaves the bits of its column
+//! and row, so all points in a coarse cell have scores in one contiguous range. A score is a cell number in the finest
+//! grid.
 
 use std::f64::consts::PI;
 use std::ops::Range;
 
-/// Bits of a column, and of a row, in a score.
+/// Bits per coordinate in a score.
 pub(super) const BITS_MAX: u32 = 26;
 
-/// The earth as a sphere.
+/// Radius of the earth, modelled as a sphere.
 pub(super) const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 
-/// In radians.
+/// One degree in radians.
 pub(super) const DEGREE: f64 = PI / 180.0;
 
-/// Where places may lie. Web maps end at these latitudes.
+/// Valid coordinate ranges. The latitude limits are those of Web Mercator.
 pub(super) const LONGITUDES: Degrees = Degrees {
     min: -180.0,
     max: 180.0,
@@ -26,7 +26,7 @@ pub(super) const LATITUDES: Degrees = Degrees {
     max: 85.051_128_78,
 };
 
-/// The latitudes of geohashes as others write them.
+/// The latitude range of standard geohash strings.
 const POLE_TO_POLE: Degrees = Degrees {
     min: -90.0,
     max: 90.0,
@@ -34,14 +34,14 @@ const POLE_TO_POLE: Degrees = Degrees {
 const GEOHASH_LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 const GEOHASH_LENGTH: usize = 11;
 
-/// A place on the earth, in degrees.
+/// A position in degrees.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Point {
     pub(super) longitude: f64,
     pub(super) latitude: f64,
 }
 
-/// From one degree to another.
+/// An inclusive range of degrees.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Degrees {
     pub(super) min: f64,
@@ -55,12 +55,12 @@ pub(super) struct Cell {
     column: u32,
     /// Counted from the south.
     row: u32,
-    /// Of the grid; at most [`BITS_MAX`].
+    /// Grid precision per coordinate; at most [`BITS_MAX`].
     bits: u32,
 }
 
-/// Rows or columns of the finest grid, by the bits that they have in a score: spread or not, the greater number has the greater ones.
-/// The first one may be the greater one, where columns go around the edge of the map.
+/// A range of rows or columns of the finest grid, in interleaved form, which preserves order. `first` exceeds `last` if
+/// the range wraps around the antimeridian.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct GridRange {
     mask: u64,
@@ -68,11 +68,11 @@ pub(super) struct GridRange {
     last: u64,
 }
 
-/// The bits of a score that belong to the row; the others are those of the column.
+/// Mask of the row bits in a score. The remaining bits hold the column.
 const ROW_BITS: u64 = 0x5555_5555_5555_5555;
 
 impl Point {
-    /// The middle of the cell that a score stands for. Any score stands for one, also such as no place gives.
+    /// Decodes a score to the centre of its cell. Accepts any score, including those that GEOADD cannot produce.
     pub(super) fn of_score(score: f64) -> Point {
         let number = whole(score);
         let cell = Cell {
@@ -86,15 +86,16 @@ impl Point {
         }
     }
 
-    /// The score of the place. A whole number: on the eastern and northern edge it has more digits than a double, which rounds it.
+    /// Encodes the point as a score. Returns an integer because, on the eastern and northern edges, the value exceeds
+    /// the precision of a double.
     pub(super) fn score(self) -> u64 {
         Cell::of(self, BITS_MAX).number()
     }
 
-    /// The place as a geohash: the number of its cell in letters of five bits, between the poles instead of where maps end.
+    /// Encodes the point as a standard base-32 geohash, whose latitudes run from pole to pole.
     pub(super) fn geohash(self) -> [u8; GEOHASH_LENGTH] {
         let number = Cell::within(POLE_TO_POLE, self, BITS_MAX).number();
-        // The last letter would take more bits than there are.
+        // There are too few bits for the last character, so it stays `0`.
         let mut text = [GEOHASH_LETTERS[0]; GEOHASH_LENGTH];
         let letters = text[..GEOHASH_LENGTH - 1].iter_mut().rev();
         for (nth, letter) in letters.enumerate() {
@@ -103,7 +104,7 @@ impl Point {
         text
     }
 
-    /// Metres to another place, by the haversine formula.
+    /// Returns the haversine distance to `other` in metres.
     pub(super) fn distance_to(self, other: Point) -> f64 {
         let half_east = ((other.longitude * DEGREE - self.longitude * DEGREE) / 2.0).sin();
         if half_east == 0.0 {
@@ -112,11 +113,11 @@ impl Point {
         let (here, there) = (self.latitude * DEGREE, other.latitude * DEGREE);
         let half_north = ((there - here) / 2.0).sin();
         let square = half_north * half_north + here.cos() * there.cos() * half_east * half_east;
-        // Rounding could make it more than one, which is the sine of no angle.
+        // Clamp, because rounding could exceed the domain of `asin`.
         2.0 * EARTH_RADIUS_M * square.sqrt().min(1.0).asin()
     }
 
-    /// Metres to the latitude of another place.
+    /// Returns the north-south distance to `other` in metres.
     pub(super) fn distance_north(self, other: Point) -> f64 {
         EARTH_RADIUS_M * (other.latitude * DEGREE - self.latitude * DEGREE).abs()
     }
@@ -135,17 +136,17 @@ impl Degrees {
         (self.min + self.max) / 2.0
     }
 
-    /// Where `at` stands in a grid of so many bits.
+    /// Returns the index of the grid interval that contains `at`.
     fn position(self, at: f64, bits: u32) -> u32 {
         let share = (at - self.min) / (self.max - self.min);
         (share * f64::from(1_u32 << bits)) as u32
     }
 
-    /// What position `at` of such a grid covers.
+    /// Returns the degrees covered by grid interval `at`.
     fn part(self, at: u32, bits: u32) -> Degrees {
         let edge =
             |at: u32| self.min + f64::from(at) / f64::from(1_u32 << bits) * (self.max - self.min);
-        // A score that no place gives may have the last of all numbers here.
+        // An arbitrary score can decode to `u32::MAX`.
         Degrees {
             min: edge(at),
             max: edge(at.wrapping_add(1)),
@@ -154,7 +155,7 @@ impl Degrees {
 }
 
 impl Cell {
-    /// The cell of a grid in which a place lies.
+    /// Returns the cell that contains `point` at the given precision.
     pub(super) fn of(place: Point, bits: u32) -> Cell {
         Cell::within(LATITUDES, place, bits)
     }
@@ -167,9 +168,9 @@ impl Cell {
         }
     }
 
-    /// The cell so many columns to the east and rows to the north, around the earth.
+    /// Returns the cell at the given offset, wrapping around the edges of the map.
     pub(super) fn neighbour(self, east: i32, north: i32) -> Cell {
-        // What does not move may stand on the edge, one beyond the last position.
+        // Do not wrap an unchanged coordinate: on the edge of the map it is one past the last index.
         let moved = |at: u32, by: i32| match by {
             0 => at,
             _ => at.wrapping_add_signed(by) % (1 << self.bits),
@@ -189,7 +190,7 @@ impl Cell {
         LATITUDES.part(self.row, self.bits)
     }
 
-    /// The scores of all places in the cell.
+    /// Returns the range of scores in the cell.
     pub(super) fn scores(self) -> Range<f64> {
         let shift = 2 * (BITS_MAX - self.bits);
         let number = self.number();
@@ -201,7 +202,7 @@ impl Cell {
     }
 }
 
-/// A score without its fraction, as 64 bits: below zero in two's complement, zero where they do not suffice.
+/// Truncates a score to 64 bits. Negative scores use two's complement; scores that are too large become 0.
 fn whole(score: f64) -> u64 {
     const TOO_LARGE: f64 = 18_446_744_073_709_551_616.0;
     if score < 0.0 {
@@ -214,13 +215,13 @@ fn whole(score: f64) -> u64 {
 }
 
 impl GridRange {
-    /// The rows between two latitudes.
+    /// Returns the rows that cover a range of latitudes.
     pub(super) fn rows(latitudes: Degrees) -> GridRange {
         let row = |at: f64| spread(LATITUDES.position(LATITUDES.clamp(at), BITS_MAX));
         GridRange {
             mask: ROW_BITS,
             first: row(latitudes.min),
-            // Scores that no place gives may stand for rows beyond the last one.
+            // An arbitrary score can decode to a row beyond the last one.
             last: match latitudes.max < LATITUDES.max {
                 true => row(latitudes.max),
                 false => u64::MAX,
@@ -228,7 +229,7 @@ impl GridRange {
         }
     }
 
-    /// The columns between two longitudes, which may lie beyond the edge of the map.
+    /// Returns the columns that cover a range of longitudes, which may cross the antimeridian.
     pub(super) fn columns(longitudes: Degrees) -> GridRange {
         let column = |at: f64| {
             let around = (at - LONGITUDES.min).rem_euclid(360.0) + LONGITUDES.min;
@@ -245,7 +246,7 @@ impl GridRange {
         }
     }
 
-    /// Whether a score stands in it.
+    /// Returns whether the score's row or column is in the range.
     pub(super) fn contains(self, score: f64) -> bool {
         let bits = whole(score) & self.mask;
         if self.first <= self.last {
@@ -256,7 +257,7 @@ impl GridRange {
     }
 }
 
-/// The shifts that part the bits of a number, and what is kept after each.
+/// The shift and mask for each step of [`interleave`].
 const SPREAD: [(u32, u64); 5] = [
     (16, 0x0000_ffff_0000_ffff),
     (8, 0x00ff_00ff_00ff_00ff),
@@ -265,13 +266,13 @@ const SPREAD: [(u32, u64); 5] = [
     (1, 0x5555_5555_5555_5555),
 ];
 
-/// Puts a zero before each bit.
+/// Moves bit `n` to bit `2n`, leaving zeros in between.
 fn spread(number: u32) -> u64 {
     let part = |bits: u64, (shift, mask): &(u32, u64)| (bits | (bits << shift)) & mask;
     SPREAD.iter().fold(u64::from(number), part)
 }
 
-/// The shifts that bring such bits together again, and what is kept after each.
+/// The shift and mask for each step of [`deinterleave`].
 const GATHER: [(u32, u64); 5] = [
     (1, 0x3333_3333_3333_3333),
     (2, 0x0f0f_0f0f_0f0f_0f0f),
@@ -280,7 +281,7 @@ const GATHER: [(u32, u64); 5] = [
     (16, 0x0000_0000_ffff_ffff),
 ];
 
-/// The inverse of [`spread`], whatever stands between the bits.
+/// Reverses [`interleave`], ignoring the odd bits.
 fn every_second(bits: u64) -> u32 {
     let join = |bits: u64, (shift, mask): &(u32, u64)| (bits | (bits >> shift)) & mask;
     GATHER.iter().fold(bits & ROW_BITS, join) as u32

@@ -1,37 +1,37 @@
-//! Polygons with any number of corners.
+//! Point-in-polygon tests by ray casting.
 //!
-//! A place is inside if a line from it to the east crosses an odd number of edges. So that not every edge is looked at for every
-//! place, they are sorted into bands of latitudes.
+//! A point is inside if an eastward ray from it crosses an odd number of edges. Edges are indexed by latitude band, so
+//! each test examines only some of them.
 
 use super::area::Bounds;
 use super::place::{DEGREE, Degrees, Point};
 
-/// Corners for each band.
+/// Determines the initial number of bands.
 const CORNERS_PER_BAND: usize = 8;
-/// An edge stands in each band that it touches: there are fewer bands where edges would stand in more than this on average.
+/// An edge is listed in every band it touches. The band count is halved until the average per edge is at most this.
 const BANDS_PER_EDGE: usize = 4;
 
-/// A polygon whose edges nearly all cross every latitude is as slow as without bands. For each place so many edges are free; of the
-/// others a search may look at so many, which takes a part of a second.
+/// Work limits for polygons whose edges span most latitudes, where bands do not help. Each point may test `EDGES_FREE`
+/// edges; beyond that, a search may test `EDGES_MAX` in total, which takes under a second.
 const EDGES_FREE: usize = 64;
 const EDGES_MAX: usize = 1 << 26;
 
-/// Where an edge meets a parallel is rounded: by less than these degrees.
+/// Upper bound, in degrees, on the rounding error when intersecting an edge with a parallel.
 const ROUNDING: f64 = 1e-9;
 
-/// A closed line, which may cross itself. Longitudes are those of a flat map: no edge goes around the back of it.
+/// A polygon that may intersect itself. Coordinates are planar: no edge crosses the antimeridian.
 #[derive(Debug)]
 pub(super) struct Polygon {
     corners: Vec<Point>,
     bounds: Bounds,
-    /// From south to north: the edges that touch each band, by the corner at which they end.
+    /// The edges that touch each band, from south to north. An edge is identified by the index of its end vertex.
     bands: Vec<Vec<usize>>,
-    /// Edges that were looked at beyond those that are free.
+    /// Edge tests performed beyond the per-point allowance.
     looked_at: usize,
 }
 
 impl Polygon {
-    /// The polygon with these corners; there is at least one.
+    /// Creates a polygon. `vertices` must not be empty.
     pub(super) fn new(corners: Vec<Point>) -> Polygon {
         let bounds = Bounds {
             longitudes: range(corners.iter().map(|corner| corner.longitude)),
@@ -73,7 +73,7 @@ impl Polygon {
         self.bounds
     }
 
-    /// Where the middle of all corners, seen as points in space, lies below.
+    /// Returns the 3D centroid of the vertices, projected onto the surface.
     pub(super) fn center(&self) -> Point {
         let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
         for corner in &self.corners {
@@ -88,7 +88,7 @@ impl Polygon {
         }
     }
 
-    /// Whether a place is inside; of none once the search is given up.
+    /// Returns whether `point` is inside. Always `false` once the search is aborted.
     pub(super) fn contains(&mut self, place: Point) -> bool {
         let Degrees { min, max } = self.bounds.longitudes;
         let is_beside = place.longitude < min - ROUNDING || place.longitude > max + ROUNDING;
@@ -102,12 +102,12 @@ impl Polygon {
         is_inside
     }
 
-    /// Whether too many edges were looked at.
+    /// Returns whether the limit on edge tests was exceeded.
     pub(super) fn is_given_up(&self) -> bool {
         self.looked_at > EDGES_MAX
     }
 
-    /// Whether an edge crosses the parallel of `place` to the east of it.
+    /// Returns whether an eastward ray from `point` crosses the edge.
     fn is_crossed(&self, edge: usize, place: Point) -> bool {
         let (a, b) = self.edge(edge);
         (a.latitude > place.latitude) != (b.latitude > place.latitude)
@@ -117,13 +117,13 @@ impl Polygon {
                     + a.longitude
     }
 
-    /// A corner and the one before it.
+    /// Returns the end and start vertices of an edge.
     fn edge(&self, edge: usize) -> (Point, Point) {
         let before = edge.checked_sub(1).unwrap_or(self.corners.len() - 1);
         (self.corners[edge], self.corners[before])
     }
 
-    /// The band of a latitude within the bounds. One that is farther north has the same or a later one, whatever rounding does.
+    /// Returns the band of a latitude within the bounds. The mapping is monotonic despite rounding.
     fn band(&self, latitude: f64) -> usize {
         let Degrees { min, max } = self.bounds.latitudes;
         let share = (latitude - min) / (max - min);
@@ -174,7 +174,7 @@ mod tests {
         }
     }
 
-    /// A circle of thousands of corners has few edges for each place.
+    /// Even with thousands of vertices, a circle has few edges per band.
     #[test]
     fn bands_spare_most_edges() {
         let corner = |n: i32| {

@@ -1,4 +1,4 @@
-//! What a search is asked: the words of GEOSEARCH, GEORADIUS and their kin.
+//! Argument parsing for GEOSEARCH, GEORADIUS and their variants.
 
 use almandine_catalog::{Args, Fault};
 use almandine_protocol::number;
@@ -11,7 +11,7 @@ use super::{place, unit_m};
 
 const NO_SUCH_MEMBER: Fault = Fault::new("ERR could not decode requested zset member");
 
-/// How a command spells its search.
+/// The argument layout of a search command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Spelling {
     /// GEORADIUS: key, longitude, latitude, radius, unit, options.
@@ -24,28 +24,28 @@ pub(super) enum Spelling {
     OptionsBehindTarget,
 }
 
-/// Whether a radius is followed by STORE and STOREDIST.
+/// Whether a GEORADIUS variant accepts STORE and STOREDIST.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Storing {
     Allowed,
     Refused,
 }
 
-/// A search and what is told of it.
+/// A parsed search and its output options.
 #[derive(Debug, Default)]
 pub(super) struct Query<'a> {
-    /// None where there is no key to search.
+    /// `None` if the centre is a member of a missing key.
     pub(super) area: Option<Area>,
-    /// None = as they are found.
+    /// `None` leaves the results unsorted.
     pub(super) order: Option<Order>,
-    /// Most members to tell of.
+    /// Maximum number of results.
     pub(super) count: Option<usize>,
-    /// Whether the first that are found will do, instead of the nearest.
+    /// ANY: returns the first matches found instead of the nearest.
     pub(super) takes_any: bool,
     pub(super) with_distance: bool,
     pub(super) with_score: bool,
     pub(super) with_place: bool,
-    /// The key that gets the result.
+    /// The key in which to store the result.
     pub(super) target: Option<&'a [u8]>,
     /// Whether distances are stored as scores.
     pub(super) stores_distances: bool,
@@ -57,10 +57,10 @@ pub(super) enum Order {
     FarthestFirst,
 }
 
-/// Where GEOSEARCH has its centre from.
+/// The centre of a search.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Center {
-    /// None where there is no key.
+    /// A member's position, or `None` if the key does not exist.
     Member(Option<Point>),
     Coordinates(Point),
 }
@@ -71,12 +71,12 @@ struct Parser<'a, 'z> {
     zset: Option<&'z Zset>,
     query: Query<'a>,
     center: Option<Center>,
-    /// With the metres of its unit.
+    /// The shape and its unit in metres.
     shape: Option<(Shape, f64)>,
 }
 
 impl Spelling {
-    /// Which argument the key is that is searched.
+    /// Returns the argument index of the source key.
     pub(super) fn source(self) -> usize {
         match self {
             Spelling::OptionsBehindTarget => 2,
@@ -90,7 +90,7 @@ impl Spelling {
 }
 
 impl<'a> Query<'a> {
-    /// Reads a request that searches `zset`.
+    /// Parses a search of `zset`.
     pub(super) fn parse(
         args: Args<'a>,
         spelling: Spelling,
@@ -113,7 +113,7 @@ impl<'a> Query<'a> {
 }
 
 impl<'a> Parser<'a, '_> {
-    /// Reads what stands in a fixed place; returns where the options begin.
+    /// Parses the positional arguments and returns the index of the first option.
     fn positional(&mut self) -> Result<usize, Fault> {
         let args = self.args;
         match self.spelling {
@@ -122,7 +122,7 @@ impl<'a> Parser<'a, '_> {
                 self.shape = Some(circle(args, 4)?);
                 Ok(6)
             }
-            // Without a key nobody looks at the radius.
+            // The radius is not validated if the key does not exist.
             Spelling::Member(_) if self.zset.is_none() => Ok(5),
             Spelling::Member(_) => {
                 self.center = Some(Center::Member(self.member(2)?));
@@ -137,7 +137,7 @@ impl<'a> Parser<'a, '_> {
         }
     }
 
-    /// Reads the option that argument `i` begins; returns where the next one does.
+    /// Parses the option at argument `i` and returns the index of the next one.
     fn option(&mut self, i: usize) -> Result<usize, Fault> {
         let (args, query) = (self.args, &mut self.query);
         let has_value = i + 1 < args.len();
@@ -175,8 +175,8 @@ impl<'a> Parser<'a, '_> {
         Ok(i + 1)
     }
 
-    /// The options that only GEOSEARCH and GEOSEARCHSTORE have. One centre and one shape may be said; if the same words come again,
-    /// the last ones count.
+    /// Parses an option specific to GEOSEARCH and GEOSEARCHSTORE. Only one kind of centre and one kind of shape are
+    /// allowed; if an option is repeated, the last one wins.
     fn where_to_look(&mut self, i: usize) -> Result<usize, Fault> {
         let (args, values) = (self.args, self.args.len() - i - 1);
         let shape = self.shape.as_ref().map(|(shape, _)| shape);
@@ -211,7 +211,7 @@ impl<'a> Parser<'a, '_> {
         }
     }
 
-    /// The place of the member that argument `i` names; none where there is no key.
+    /// Returns the position of the member at argument `i`, or `None` if the key does not exist.
     fn member(&self, i: usize) -> Result<Option<Point>, Fault> {
         let Some(zset) = self.zset else {
             return Ok(None);
@@ -220,7 +220,7 @@ impl<'a> Parser<'a, '_> {
         Ok(Some(Point::of_score(score)))
     }
 
-    /// Holds the options against each other.
+    /// Checks that the options are compatible and builds the query.
     fn finish(mut self) -> Result<Query<'a>, Fault> {
         let query = &self.query;
         if query.target.is_some() && (query.with_distance || query.with_score || query.with_place) {
@@ -263,7 +263,7 @@ impl<'a> Parser<'a, '_> {
     }
 }
 
-/// The radius in argument `i`, and its unit.
+/// Parses a radius and unit, starting at argument `i`.
 fn circle(args: Args<'_>, i: usize) -> Result<(Shape, f64), Fault> {
     let radius = size(args.at(i), "ERR need numeric radius")?;
     if radius < 0.0 {
@@ -272,7 +272,7 @@ fn circle(args: Args<'_>, i: usize) -> Result<(Shape, f64), Fault> {
     Ok((Shape::Circle { radius }, unit_m(args, i + 1)?))
 }
 
-/// The width in argument `i`, the height and their unit.
+/// Parses a width, height and unit, starting at argument `i`.
 fn rectangle(args: Args<'_>, i: usize) -> Result<(Shape, f64), Fault> {
     let width = size(args.at(i), "ERR need numeric width")?;
     let height = size(args.at(i + 1), "ERR need numeric height")?;
@@ -286,7 +286,7 @@ fn size(text: &[u8], refusal: &'static str) -> Result<f64, Fault> {
     number::parse_double(text).ok_or(Fault::new(refusal))
 }
 
-/// The number of corners in argument `i`, and the corners.
+/// Parses a vertex count and the vertices, starting at argument `i`.
 fn corners(args: Args<'_>, i: usize) -> Result<Vec<Point>, Fault> {
     let count = args.integer(i).ok();
     let count = count

@@ -1,4 +1,4 @@
-//! GEOSEARCH, GEORADIUS and their kin.
+//! Execution of GEOSEARCH, GEORADIUS and their variants.
 
 use std::cmp::Ordering;
 
@@ -14,7 +14,7 @@ use crate::commands::element::bulk;
 use crate::commands::sorted_set::range::store;
 use crate::commands::{Call, Outcome};
 
-/// A search for the nearest keeps so many more than twice those that it is asked for, before it forgets the others.
+/// A search with COUNT prunes its candidates whenever there are `2 * count + PRUNE_SLACK` of them.
 const KEPT_MORE: usize = 1_000;
 
 const GIVEN_UP: Fault =
@@ -25,9 +25,9 @@ const GIVEN_UP: Fault =
 struct Found<'z> {
     member: StrRef<'z>,
     score: f64,
-    /// From the centre, in metres.
+    /// Distance from the centre, in metres.
     distance: f64,
-    /// How many were found before it: members that are equally far stay in this order.
+    /// Discovery order, which breaks ties in distance.
     nth: usize,
 }
 
@@ -84,10 +84,10 @@ fn run(call: &mut Call<'_>, spelling: Spelling) -> Outcome {
     Ok(())
 }
 
-/// The members in the area, in the order that is asked for.
+/// Returns the members in the area, in the requested order.
 fn search<'z>(zset: &'z Zset, mut area: Area, query: &Query<'_>) -> Result<Vec<Found<'z>>, Fault> {
     let (most, mut nth) = (query.count.unwrap_or(usize::MAX), 0);
-    // Who asks for some, and not for any, means the nearest.
+    // COUNT without ANY implies ascending order.
     let order = match query.order {
         None if query.count.is_some() && !query.takes_any => Some(Order::NearestFirst),
         order => order,
@@ -122,7 +122,7 @@ fn search<'z>(zset: &'z Zset, mut area: Area, query: &Query<'_>) -> Result<Vec<F
     Ok(found)
 }
 
-/// Puts members in order, and forgets all but the first `most`.
+/// Sorts the matches and keeps the first `limit`. Does nothing if `order` is `None`.
 fn arrange(found: &mut Vec<Found<'_>>, order: Option<Order>, most: usize) {
     let Some(order) = order else { return };
     let compare = |a: &Found<'_>, b: &Found<'_>| -> Ordering {
@@ -158,7 +158,7 @@ fn tell(reply: &mut Reply<'_>, found: &Found<'_>, query: &Query<'_>, unit_m: f64
     }
 }
 
-/// A sorted set of what was found. Its scores are those of the members, or their distances in a unit of so many metres.
+/// Builds a sorted set of the matches. If `unit_m` is set, the scores are distances in that unit.
 fn gather(found: &[Found<'_>], unit_m: Option<f64>, limits: &Thresholds, rng: &mut Rng) -> Zset {
     let (mut gathered, mut digits) = (Gathered::new(rng), itoa::Buffer::new());
     for found in found {

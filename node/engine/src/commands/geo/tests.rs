@@ -1,4 +1,4 @@
-//! What the conversations with other servers cannot see: what is journalled, what takes long, which members the cells miss.
+//! Tests of behaviour that transcripts cannot cover: propagation, work limits and the bounding-box filter.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ fn some_place(rng: &mut Rng) -> Point {
     }
 }
 
-/// A bench with so many members all over the earth.
+/// Builds a fixture with `members` random points.
 fn earth(members: usize) -> Bench {
     let (mut bench, mut rng) = (Bench::new(), Rng::new(9));
     for chunk in (0..members).step_by(1_000) {
@@ -66,7 +66,7 @@ fn replicas_are_told_of_scores() {
     }
 }
 
-/// What is refused at a glance is what its distance would refuse.
+/// The bounding-box filter must not reject a point that the distance check accepts.
 #[test]
 fn no_place_of_an_area_is_refused_at_a_glance() {
     let mut rng = Rng::new(3);
@@ -74,7 +74,7 @@ fn no_place_of_an_area_is_refused_at_a_glance() {
     for _ in 0..20_000 {
         let center = some_place(&mut rng);
         let size = 10_f64.powi(rng.below(9) as i32) * (1 + rng.below(99)) as f64 / 10.0;
-        // Places near the edge, where rounding decides.
+        // Use points on the boundary, where rounding matters.
         let (north, east) = (
             rng.below(2_001) as f64 / 1e3 - 1.0,
             rng.below(2_001) as f64 / 1e3 - 1.0,
@@ -145,7 +145,7 @@ fn sizes_without_measure_are_answered_at_once() {
     );
 }
 
-/// A polygon that a request of 1 MiB has room for, and whose edges all cross each other.
+/// Uses a polygon that fits in a 1 MiB request and whose edges all overlap.
 #[test]
 fn a_polygon_that_would_take_too_long_is_refused() {
     let mut bench = earth(20_000);

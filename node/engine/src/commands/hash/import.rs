@@ -1,4 +1,4 @@
-//! HIMPORT: many hashes with the same fields, whose names the client sends once.
+//! HIMPORT: bulk creation of hashes that share a fieldset, a list of field names that the client sends once.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ fn set(call: &mut Call<'_>) -> Outcome {
     call.dbs[call.db].insert(key, Value::Hash(hash), None);
     call.changes.modified(call.db, key, Class::HASH, "hset");
     call.changes.about(names.clone());
-    // Whoever follows has not heard of the names.
+    // Fieldsets belong to the connection, so replicas and the AOF get a plain HSET.
     if is_there {
         call.changes.journal(&[b"DEL", key]);
     }
@@ -79,7 +79,6 @@ const IMPORT: Command = Command {
     ..Command::PLAIN
 };
 
-/// The entry.
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "himport",
     arity: -2,

@@ -1,10 +1,10 @@
-//! The hash commands.
+//! Hash commands.
 //!
 //! ```text
-//!   write.rs    setting, counting up, deleting
-//!   read.rs     asking, HSCAN, HRANDFIELD
-//!   times/      how long fields live
-//!   import.rs   HIMPORT
+//!   write.rs   setting, incrementing and deleting fields
+//!   read.rs    lookups, HSCAN, HRANDFIELD
+//!   ttl/       field TTLs
+//!   import.rs  HIMPORT
 //! ```
 
 pub mod import;
@@ -20,7 +20,6 @@ use super::{Command, Run};
 use read::{hexists, hget, hgetall, hkeys, hlen, hmget, hrandfield, hscan, hstrlen, hvals};
 use write::{hdel, hgetdel, hincrby, hincrbyfloat, hmset, hset, hsetnx};
 
-/// The entries of this family.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "hdel",

@@ -1,4 +1,4 @@
-//! Asking for fields and values.
+//! Read-only hash commands.
 
 use almandine_catalog::{Args, Fault};
 use almandine_protocol::number::Itoa;
@@ -9,7 +9,7 @@ use super::super::random::{Count, repeat};
 use super::super::scan::{self, Options, Subject};
 use super::super::{Call, Outcome, element};
 
-/// The hash of argument 1, whose fields from argument 2 on are asked for.
+/// Looks up the hash at argument 1, after lazily expiring the fields listed from argument 2.
 #[inline]
 fn look_up<'a>(
     dbs: &'a mut Databases,
@@ -154,7 +154,7 @@ pub(super) fn hrandfield(call: &mut Call<'_>) -> Outcome {
                 shape.write(reply, field, value);
             }
         }),
-        // To pass over those whose time is up costs a walk, once.
+        // Collect the live fields once instead of skipping expired ones on every draw.
         Count::Repeated(_) => {
             let living: Vec<_> = hash.iter().collect();
             repeat(&mut call.reply, length, |reply| {
@@ -165,13 +165,13 @@ pub(super) fn hrandfield(call: &mut Call<'_>) -> Outcome {
     }
 }
 
-/// How HRANDFIELD lays fields and values out.
+/// The layout of an HRANDFIELD reply.
 #[derive(Debug, Clone, Copy)]
 enum Shape {
     Fields,
-    /// Fields and values in one row.
+    /// Alternating fields and values (RESP2).
     Flat,
-    /// An array of two for each field, as RESP3 has it.
+    /// A two-element array per field (RESP3).
     Pairs,
 }
 

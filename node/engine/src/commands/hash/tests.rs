@@ -1,4 +1,4 @@
-//! What hash commands tell the journal, the watchers and the subscribers. Replies are tested by the conversations.
+//! Tests of propagation and notifications for hash commands. Transcript tests cover the replies.
 
 use crate::commands::testing::Bench;
 

@@ -1,4 +1,4 @@
-//! Setting, counting up and deleting fields.
+//! Commands that set, increment and delete hash fields.
 
 use almandine_catalog::Fault;
 use almandine_catalog::events::Class;
@@ -23,7 +23,7 @@ pub(super) fn hmset(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Sets the fields and values from argument 2 on, and says how many fields are new.
+/// Sets the field-value pairs starting at argument 2 and returns the number of new fields.
 fn set_fields(call: &mut Call<'_>) -> Result<usize, Fault> {
     let (key, count) = (call.args.at(1), call.args.len() - 2);
     if count % 2 == 1 {
@@ -113,7 +113,7 @@ pub(super) fn hincrbyfloat(call: &mut Call<'_>) -> Outcome {
     call.changes
         .modified(call.db, key, Class::HASH, "hincrbyfloat");
     call.changes.about(std::iter::once(field));
-    // Servers without times know HSET alone, which takes a time away.
+    // Prefer HSET, which older servers understand, unless it would clear the field's TTL.
     let command: &[&[u8]] = match has_time {
         false => &[b"HSET", key, field, new.as_bytes()],
         true => &[

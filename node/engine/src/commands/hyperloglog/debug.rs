@@ -1,4 +1,4 @@
-//! PFDEBUG: how a HyperLogLog is kept.
+//! PFDEBUG: inspects and converts the encoding of a HyperLogLog.
 
 use almandine_catalog::Fault;
 use almandine_storage::hyperloglog::{self, Encoding, Registers, Run};
@@ -42,7 +42,7 @@ pub(super) fn pfdebug(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Elsewhere it chooses between two programs that compute the same. Here is one, which the compiler vectorises.
+/// Accepts PFDEBUG SIMD for compatibility. There is only one implementation, which the compiler vectorises.
 fn simd(call: &mut Call<'_>) -> Outcome {
     if call.args.is(2, "on") {
         call.reply.simple("enabled");
@@ -54,7 +54,8 @@ fn simd(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replicas follow, but nobody is told: the elements are the same.
+/// Converts to the dense encoding. The change is propagated, but triggers no notifications because the contents are the
+/// same.
 fn make_dense(call: &mut Call<'_>, key: &[u8]) -> Result<bool, Fault> {
     let was_sparse = call.dbs[call.db]
         .edit_string(key, hyperloglog::make_dense)?

@@ -1,11 +1,10 @@
-//! The entries of this family.
+//! Command table entries for HyperLogLog.
 
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec, Traits};
 
 use super::{debug, self_test};
 use crate::commands::{Command, Run};
 
-/// HyperLogLog.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "pfadd",

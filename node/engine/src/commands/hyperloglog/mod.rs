@@ -1,5 +1,5 @@
-//! HyperLogLog: how many different elements were added, about. The values are strings; `almandine_storage::hyperloglog` knows
-//! what is in them.
+//! HyperLogLog commands, which estimate cardinality. Values are strings in the format of
+//! `almandine_storage::hyperloglog`.
 
 mod debug;
 mod entries;
@@ -21,7 +21,7 @@ fn corrupt(Corrupt: Corrupt) -> Fault {
     Fault::new("INVALIDOBJ Corrupted HLL object detected")
 }
 
-/// The HyperLogLog of a key; its registers may be corrupt.
+/// Looks up a HyperLogLog without validating its registers.
 fn read<'d>(db: &'d mut Db, key: &[u8]) -> Result<Option<&'d [u8]>, Fault> {
     match db.string(key)? {
         None => Ok(None),
@@ -59,12 +59,12 @@ fn pfcount(call: &mut Call<'_>) -> Outcome {
         2 => count_one(call)?,
         _ => unite(call)?.count(),
     };
-    // Beyond measure is negative, in Redis too.
+    // An estimate that overflows becomes negative, as in Redis.
     call.reply.integer(count as i64);
     Ok(())
 }
 
-/// The cardinality of a single key is computed once and remembered in its value, which is a change.
+/// Returns the cardinality of a single key and caches it in the value, which counts as a modification.
 fn count_one(call: &mut Call<'_>) -> Result<u64, Fault> {
     let key = call.args.at(1);
     let db = &mut call.dbs[call.db];
@@ -72,7 +72,7 @@ fn count_one(call: &mut Call<'_>) -> Result<u64, Fault> {
         return Ok(0);
     };
     if let Some(count) = hyperloglog::remembered(bytes) {
-        // As in Redis, OBJECT ENCODING says `raw` afterwards.
+        // As in Redis, OBJECT ENCODING reports `raw` afterwards.
         if db.string_encoding(key) == Some(StringEncoding::Embstr) {
             db.edit_string(key, |_| ())?;
         }
@@ -85,7 +85,7 @@ fn count_one(call: &mut Call<'_>) -> Result<u64, Fault> {
     Ok(count)
 }
 
-/// The union of all keys of the request.
+/// Merges the registers of all keys in the request.
 fn unite(call: &mut Call<'_>) -> Result<Registers, Fault> {
     let mut union = Registers::default();
     for key in call.args.from(1) {

@@ -1,4 +1,4 @@
-//! PFSELFTEST: adds elements whose number is known, and looks at what is counted.
+//! PFSELFTEST: adds a known number of elements and checks the estimate.
 
 use almandine_catalog::Fault;
 use almandine_storage::Rng;
@@ -7,9 +7,9 @@ use almandine_storage::hyperloglog::{self, Registers};
 use super::corrupt;
 use crate::commands::{Call, Outcome};
 
-/// Elements in all: some milliseconds.
+/// Number of elements to add; the test takes a few milliseconds.
 const ELEMENTS: u64 = 100_000;
-/// Standard errors of an estimate (1.04 / sqrt(16384)) that are too many, and a few elements more for small numbers.
+/// Tolerance in standard errors (1.04 / sqrt(16384)). `SLACK` adds an absolute margin for small cardinalities.
 const ERRORS: f64 = 6.0;
 const STANDARD_ERROR: f64 = 0.0081;
 const FEW: f64 = 3.0;
@@ -21,7 +21,7 @@ pub(super) fn pfselftest(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The same elements go into a value that becomes dense when it is time to, and into one that is dense from the start.
+/// Adds the same elements to an initially sparse value and to a dense one, and compares them.
 fn test(rng: &mut Rng, sparse_max: usize) -> Result<(), Fault> {
     let (mut usual, mut dense) = (hyperloglog::empty(), hyperloglog::empty());
     hyperloglog::make_dense(&mut dense).map_err(corrupt)?;

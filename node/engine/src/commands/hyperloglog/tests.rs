@@ -1,4 +1,4 @@
-//! What HyperLogLog commands tell the journal, the watchers and the subscribers. Replies are tested by the conversations.
+//! Tests of propagation and notifications for HyperLogLog commands. Transcript tests cover the replies.
 
 use crate::commands::testing::Bench;
 
@@ -26,7 +26,7 @@ fn changes_are_told_as_redis_tells_them() {
     }
 }
 
-/// PFCOUNT remembers what it has computed, so whoever watches the key must hear of it.
+/// PFCOUNT caches its result in the value, so it must invalidate WATCH.
 #[test]
 fn a_cardinality_that_is_remembered_is_a_change_of_the_key() {
     let mut bench = Bench::new();

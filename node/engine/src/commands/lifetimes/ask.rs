@@ -1,39 +1,39 @@
-//! How long parts will live.
+//! Commands that read the TTLs of hash fields and set members.
 
 use super::Parts;
 use crate::commands::{Call, Outcome};
 
-/// For so many seconds: those of HTTL.
+/// Replies with each TTL in seconds.
 pub(in crate::commands) fn seconds_left(call: &mut Call<'_>, parts: Parts) -> Outcome {
     let now_ms = call.now_ms;
     answer(call, parts, |at| seconds(at - now_ms))
 }
 
-/// For so many milliseconds.
+/// Replies with each TTL in milliseconds.
 pub(in crate::commands) fn millis_left(call: &mut Call<'_>, parts: Parts) -> Outcome {
     let now_ms = call.now_ms;
     answer(call, parts, |at| at - now_ms)
 }
 
-/// Until this second of Unix time.
+/// Replies with each expiry time in Unix seconds.
 pub(in crate::commands) fn until_second(call: &mut Call<'_>, parts: Parts) -> Outcome {
     answer(call, parts, seconds)
 }
 
-/// Until this millisecond of Unix time.
+/// Replies with each expiry time in Unix milliseconds.
 pub(in crate::commands) fn until_milli(call: &mut Call<'_>, parts: Parts) -> Outcome {
     answer(call, parts, |at| at)
 }
 
-/// A second that has begun counts.
+/// Converts milliseconds to seconds, rounding up.
 fn seconds(ms: i64) -> i64 {
     ms.saturating_add(999) / 1000
 }
 
-/// For each part: -2 = no such part, -1 = it lives as long as the key.
+/// Replies with each element's converted expiry time, -2 if it is missing, or -1 if it has no TTL.
 fn answer(call: &mut Call<'_>, parts: Parts, of: impl Fn(i64) -> i64) -> Outcome {
     let (db, key) = (&mut call.dbs[call.db], call.args.at(1));
-    // Nothing is about to change, so no snapshot has to look at the key first.
+    // Use a read lookup, so that a running snapshot need not save the key first.
     let (hash, set) = match parts {
         Parts::Fields => (db.hash(key)?, None),
         Parts::Members => (None, db.set(key)?),

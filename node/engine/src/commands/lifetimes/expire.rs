@@ -1,11 +1,12 @@
-//! Giving parts times to live, and taking them away.
+//! Commands that set and remove the TTLs of hash fields and set members.
 
 use super::options::time;
 use super::{Parts, deleted_parts};
 use crate::commands::expiry::Form;
 use crate::commands::{Call, Outcome};
 
-/// For each part: -2 = no such part, 0 = the condition forbids it, 1 = done, 2 = deleted, for the time has passed.
+/// Sets TTLs. Replies per element with -2 (missing), 0 (condition not met), 1 (set) or 2 (deleted because the time has
+/// passed).
 pub(in crate::commands) fn expire(call: &mut Call<'_>, parts: Parts, form: Form) -> Outcome {
     let (args, key) = (call.args, call.args.at(1));
     parts.holder(&mut call.dbs[call.db], key)?;
@@ -41,7 +42,7 @@ pub(in crate::commands) fn expire(call: &mut Call<'_>, parts: Parts, form: Form)
     Ok(())
 }
 
-/// For each part: -2 = no such part, -1 = it had no time, 1 = done.
+/// Removes TTLs. Replies per element with -2 (missing), -1 (no TTL) or 1 (removed).
 pub(in crate::commands) fn persist(call: &mut Call<'_>, parts: Parts) -> Outcome {
     let (args, key) = (call.args, call.args.at(1));
     parts.holder(&mut call.dbs[call.db], key)?;
@@ -65,7 +66,7 @@ pub(in crate::commands) fn persist(call: &mut Call<'_>, parts: Parts) -> Outcome
     Ok(())
 }
 
-/// Parts of the key at argument 1 live until `at` now: what there is to tell, and to whom.
+/// Records and propagates the new expiry time of `elements` in the key at argument 1.
 pub(in crate::commands) fn expiring(call: &mut Call<'_>, parts: Parts, at: i64, which: &[&[u8]]) {
     let (names, mut digits) = (parts.names(), itoa::Buffer::new());
     let command = [
@@ -76,14 +77,14 @@ pub(in crate::commands) fn expiring(call: &mut Call<'_>, parts: Parts, at: i64, 
     changed(call, parts, names.expire, which, &command);
 }
 
-/// The same for parts that live as long as the key now.
+/// Records and propagates the removal of the TTLs of `elements`.
 pub(in crate::commands) fn lasting(call: &mut Call<'_>, parts: Parts, which: &[&[u8]]) {
     let names = parts.names();
     let command = [names.journal_persist, call.args.at(1)];
     changed(call, parts, names.persist, which, &command);
 }
 
-/// The same for parts that are there no more, for their time had passed already.
+/// Records and propagates the deletion of `elements` that were given an expiry time in the past.
 pub(in crate::commands) fn deleted(call: &mut Call<'_>, parts: Parts, which: &[&[u8]]) {
     if !which.is_empty() {
         deleted_parts(call, parts, which.len(), which);

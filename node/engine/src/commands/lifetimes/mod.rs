@@ -1,8 +1,9 @@
-//! Times to live of the parts of a key: the fields of a hash, the members of a set.
+//! TTLs of hash fields and set members, together called elements here.
 //!
 //! ```text
-//!   expire.rs  HEXPIRE and SEXPIRE with their kin, HPERSIST, SPERSIST      ask.rs  HTTL, STTL and their kin
-//!   options.rs what the options of all of them say
+//!   expire.rs   HEXPIRE, SEXPIRE and their variants; HPERSIST, SPERSIST
+//!   query.rs    HTTL, STTL and their variants
+//!   options.rs  option parsing
 //! ```
 
 pub(super) mod ask;
@@ -15,22 +16,20 @@ use almandine_storage::{Db, Hash, Rng, Set, Thresholds};
 
 use super::Call;
 
-/// Which parts are meant.
+/// Whether a command operates on hash fields or set members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Parts {
-    /// Of a hash.
     Fields,
-    /// Of a set.
     Members,
 }
 
-/// What has such parts.
+/// A collection whose elements can have TTLs.
 pub(super) enum Holder<'a> {
     Hash(&'a mut Hash),
     Set(&'a mut Set),
 }
 
-/// What the journal and the subscribers call a change.
+/// The keyspace event names and propagated commands for one kind of element.
 pub(super) struct Names {
     class: Class,
     expire: &'static str,
@@ -62,7 +61,7 @@ const OF_MEMBERS: Names = Names {
 };
 
 impl Parts {
-    /// The word before them in a request.
+    /// Returns the keyword that precedes the elements in a request.
     fn word(self) -> &'static str {
         match self {
             Parts::Fields => "FIELDS",
@@ -70,7 +69,7 @@ impl Parts {
         }
     }
 
-    /// One of them.
+    /// Returns the singular noun for error messages.
     fn one(self) -> &'static str {
         match self {
             Parts::Fields => "field",
@@ -85,7 +84,7 @@ impl Parts {
         }
     }
 
-    /// Write lookup: what has the parts, none if there is no key.
+    /// Looks up the collection for writing.
     pub(super) fn holder<'d>(
         self,
         db: &'d mut Db,
@@ -99,7 +98,7 @@ impl Parts {
 }
 
 impl Holder<'_> {
-    /// When the time of a part is up: `None` = no such part, `Some(None)` = never.
+    /// Returns an element's expiry time: `None` if the element is missing, `Some(None)` if it has no TTL.
     pub(super) fn time(&self, part: &[u8]) -> Option<Option<i64>> {
         match self {
             Holder::Hash(hash) => hash.time(part),
@@ -122,8 +121,8 @@ impl Holder<'_> {
     }
 }
 
-/// So many parts of the key at argument 1 were deleted; so is the key when none is left. Their names are needed only if
-/// [`super::Changes::names_fields`].
+/// Records that `deleted` elements were removed from the key at argument 1, and deletes the key if it is now empty.
+/// `elements` is needed only if [`super::Changes::names_fields`].
 pub(super) fn deleted_parts(call: &mut Call<'_>, parts: Parts, deleted: usize, named: &[&[u8]]) {
     let (key, names) = (call.args.at(1), parts.names());
     if deleted > 0 {

@@ -1,4 +1,4 @@
-//! What the options of these commands say: which parts, until when, under which condition.
+//! Option parsing for the commands on field and member TTLs.
 
 use std::ops::Range;
 
@@ -8,7 +8,7 @@ use super::Parts;
 use crate::commands::Call;
 use crate::commands::expiry::Form;
 
-/// The last time until which a client may let a part live, Unix time in milliseconds.
+/// The latest expiry time that a client may set, in Unix milliseconds.
 const LAST_MS: i64 = (1 << 46) - 1;
 
 const TOO_FEW: Fault = Fault::new("ERR wrong number of arguments");
@@ -21,13 +21,13 @@ const TIMES_TO_SET: Fault =
     Fault::new("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified");
 const CONDITIONS_TO_EXPIRE: Fault = Fault::new("ERR Multiple condition flags specified");
 
-/// The time in argument `i`, Unix time in milliseconds; perhaps long ago.
+/// Parses argument `i` as an expiry and returns it in Unix milliseconds. It may be in the past.
 pub(in crate::commands) fn time(call: &Call<'_>, i: usize, form: Form) -> Result<i64, Fault> {
     let value = call.args.integer(i)?;
     if value < 0 {
         return Err(TIME_NEGATIVE);
     }
-    // The clock stands still for what was carried out elsewhere, and Valkey lets parts live longer.
+    // `now_ms` is 0 when replaying writes. Skip the limit then, because Valkey allows later times.
     let last = match call.now_ms {
         0 => i64::MAX,
         _ => LAST_MS,
@@ -36,16 +36,16 @@ pub(in crate::commands) fn time(call: &Call<'_>, i: usize, form: Form) -> Result
     at.ok_or_else(|| Fault::invalid_expire(call.command.name))
 }
 
-/// When HEXPIRE and SEXPIRE change the time of a part.
+/// The condition under which HEXPIRE or SEXPIRE changes a TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::commands) enum Condition {
-    /// NX: it has none.
+    /// NX: the element has no TTL.
     None,
-    /// XX: it has one.
+    /// XX: the element has a TTL.
     Some,
-    /// GT: it would live longer.
+    /// GT: the new expiry is later.
     Later,
-    /// LT: it would not live so long.
+    /// LT: the new expiry is earlier.
     Earlier,
 }
 
@@ -61,7 +61,7 @@ impl Condition {
         found.map(|(_, condition)| condition)
     }
 
-    /// A part without a time lives longer than any.
+    /// Returns whether the expiry may change from `old` to `new`. A missing TTL counts as infinite.
     pub(in crate::commands) fn allows(self, old: Option<i64>, new: i64) -> bool {
         match self {
             Condition::None => old.is_none(),
@@ -73,7 +73,7 @@ impl Condition {
 }
 
 impl Parts {
-    /// `key FIELDS n field ...`: where the fields begin, which are all the arguments behind them.
+    /// Validates `key FIELDS n field ...`, which must end the request, and returns the index of the first element.
     pub(in crate::commands) fn listed(self, args: Args<'_>) -> Result<usize, Fault> {
         let (word, one) = (self.word(), self.one());
         if !args.is(2, word) {
@@ -93,7 +93,7 @@ impl Parts {
         }
     }
 
-    /// What stands behind the time of HEXPIRE, in any order: a condition, and where the parts are.
+    /// Parses the condition and element list that follow the time in HEXPIRE or SEXPIRE, in either order.
     pub(super) fn to_expire(
         self,
         args: Args<'_>,
@@ -131,7 +131,8 @@ impl Parts {
         Fault::text(format!("ERR missing {} argument", self.word()))
     }
 
-    /// `FIELDS n`, and `n` times `width` arguments: these go into `places`. Returns where the arguments go on.
+    /// Parses `FIELDS n` and stores the range of the next `n * width` arguments in `arg_range`. Returns the index after
+    /// them.
     fn block(
         self,
         args: Args<'_>,
@@ -158,7 +159,7 @@ impl Parts {
     }
 }
 
-/// What HGETEX, HSETEX and SADDEX do with the time of a part.
+/// How HGETEX, HSETEX or SADDEX changes an element's TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::commands) enum Life {
     /// KEEPTTL
@@ -169,27 +170,27 @@ pub(in crate::commands) enum Life {
     Until(i64),
 }
 
-/// Of HGETEX, HSETEX and SADDEX, in any order.
+/// The options of HGETEX, HSETEX and SADDEX, which may appear in any order.
 #[derive(Debug, Clone, Default)]
 pub(in crate::commands) struct Options {
-    /// None of them was given.
+    /// `None` if no TTL option was given.
     pub(in crate::commands) life: Option<Life>,
-    /// FXX and MXX = all parts must be there, FNX and MNX = none.
+    /// `true` if all elements must exist (FXX, MXX); `false` if none may (FNX, MNX).
     pub(in crate::commands) if_parts: Option<bool>,
-    /// XX = the key must be there, NX = it must not.
+    /// `true` if the key must exist (XX); `false` if it must not (NX).
     pub(in crate::commands) if_key: Option<bool>,
-    /// The arguments that are parts; those of HSETEX stand before their values.
+    /// The arguments that hold the elements; for HSETEX, field-value pairs.
     pub(in crate::commands) places: Range<usize>,
 }
 
 impl Options {
-    /// `[EX time | .. | PERSIST] FIELDS n field ..`
+    /// Parses `[EX time | .. | PERSIST] FIELDS n field ..`.
     pub(in crate::commands) fn to_get(call: &Call<'_>) -> Result<Self, Fault> {
         Options::parse(call, Parts::Fields, false)
     }
 
-    /// `[FNX | FXX] [EX time | .. | KEEPTTL] FIELDS n field value ..`, and NX or XX as in Valkey. Members of sets have no values,
-    /// and MNX and MXX are their conditions.
+    /// Parses `[FNX | FXX] [EX time | .. | KEEPTTL] FIELDS n field value ..`, plus Valkey's NX and XX. For sets there
+    /// are no values and the conditions are MNX and MXX.
     pub(in crate::commands) fn to_set(call: &Call<'_>, parts: Parts) -> Result<Self, Fault> {
         Options::parse(call, parts, true)
     }
@@ -230,7 +231,7 @@ impl Options {
         Ok(options)
     }
 
-    /// Whether argument `i` is a condition.
+    /// Parses argument `i` if it is a condition, and returns whether it was.
     fn parse_condition(&mut self, args: Args<'_>, i: usize, parts: Parts) -> Result<bool, Fault> {
         let (all, none) = match parts {
             Parts::Fields => ("FXX", "FNX"),
@@ -255,7 +256,7 @@ impl Options {
         Ok(false)
     }
 
-    /// Whether the conditions allow it, for a key that is there or not and has these parts or not.
+    /// Returns whether the existence conditions on the key and its elements are met.
     pub(in crate::commands) fn allow<'a>(
         &self,
         has_key: bool,

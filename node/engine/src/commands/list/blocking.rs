@@ -1,4 +1,4 @@
-//! Lists for clients that can wait: the first key that has an element, or the first that gets one.
+//! Blocking list commands and LMPOP. They pop from the first key that has, or receives, an element.
 
 use almandine_catalog::{Acl, Deprecated, Fault, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::Kind;
@@ -108,7 +108,7 @@ fn blmpop(call: &mut Call<'_>) -> Outcome {
     wait_for(call, Kind::List, keys, deadline, Nothing::Array)
 }
 
-/// False if no key has an element.
+/// Pops from the first non-empty list. Returns `false` if there is none.
 fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, Fault> {
     let end = query.end;
     for key in query.keys(call.args) {
@@ -126,7 +126,6 @@ fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, Fau
     Ok(false)
 }
 
-/// What can wait, and LMPOP.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "blmove",

@@ -1,4 +1,4 @@
-//! Both ends of a list: pushing, popping, moving.
+//! Commands that push, pop and move elements at the ends of a list.
 
 use almandine_catalog::{Acl, Deprecated, Fault, Flags, Group, KeyFlags, KeySpec, Note};
 use almandine_storage::list::End;
@@ -89,7 +89,7 @@ fn pop(call: &mut Call<'_>, end: End) -> Outcome {
     Ok(())
 }
 
-/// Answers with an array of at most `most` elements popped; returns how many.
+/// Pops up to `max_count` elements, writes them as an array and returns their number.
 pub(super) fn pop_many(
     call: &mut Call<'_>,
     key: &[u8],
@@ -124,7 +124,8 @@ fn rpoplpush(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Moves one element from the list in argument 1 to the one in argument 2, and answers with it; false if there is none.
+/// Moves one element from the list at argument 1 to the list at argument 2 and replies with it. Returns `false` if the
+/// source is missing.
 pub(super) fn move_element(call: &mut Call<'_>, from: End, to: End) -> Result<bool, Fault> {
     let (source, target, limits) = (call.args.at(1), call.args.at(2), call.thresholds);
     let db = &mut call.dbs[call.db];
@@ -145,7 +146,6 @@ pub(super) fn move_element(call: &mut Call<'_>, from: End, to: End) -> Result<bo
     Ok(true)
 }
 
-/// Pushing, popping, moving.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "lmove",

@@ -1,11 +1,11 @@
-//! Lists.
+//! List commands.
 //!
 //! ```text
-//!   ends.rs      pushing, popping, moving from one list to another
-//!   places.rs    elements by their place or value: reading, replacing, inserting, removing
-//!   search.rs    LPOS
-//!   several.rs   moving several elements
-//!   blocking.rs  what can wait for an element; LMPOP
+//!   ends.rs        push, pop and move
+//!   access.rs      read, replace, insert and remove by index or value
+//!   search.rs      LPOS
+//!   multi_move.rs  LMOVEM and BLMOVEM
+//!   blocking.rs    blocking pops and moves; LMPOP
 //! ```
 
 pub(super) mod blocking;
@@ -20,14 +20,14 @@ use almandine_storage::list::End;
 
 use super::Call;
 
-/// Tells of elements added at one end. Somebody may wait for a list to become longer.
+/// Records a push and signals the key, since blocked clients may be waiting for the list to grow.
 fn note_pushed(call: &mut Call<'_>, key: &[u8], end: End) {
     let event = if end == End::Left { "lpush" } else { "rpush" };
     call.changes.modified(call.db, key, Class::LIST, event);
     call.dbs[call.db].announce_change(key);
 }
 
-/// Tells of elements taken from one end, and removes the key if they were the last.
+/// Records a pop and deletes the key if the list is now empty.
 fn note_popped(call: &mut Call<'_>, key: &[u8], end: End) {
     let event = if end == End::Left { "lpop" } else { "rpop" };
     call.changes.modified(call.db, key, Class::LIST, event);

@@ -1,4 +1,4 @@
-//! Elements by their place or their value.
+//! Commands that access list elements by index or value.
 
 use std::ops::Range;
 
@@ -33,7 +33,7 @@ fn lrange(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The range that two indexes name, both included, negative ones from the end.
+/// Resolves an inclusive index range. Negative indexes count from the end.
 fn range(length: usize, start: i64, stop: i64) -> Range<usize> {
     let length = length as i64;
     let from_end = |index: i64| {
@@ -68,7 +68,7 @@ fn lset(call: &mut Call<'_>) -> Outcome {
     let (key, limits) = (call.args.at(1), call.thresholds);
     let list = call.dbs[call.db].list_mut(key)?.ok_or(Fault::NO_SUCH_KEY)?;
     let index = call.args.integer(2)?;
-    // As if it were added: Redis makes room for the element before it looks whether there is such a place.
+    // Redis converts the encoding as if the element were added, before it validates the index.
     list.expect(1, call.args.at(3).len(), limits);
     let place = place(list.len(), index).ok_or(Fault::INDEX_OUT_OF_RANGE)?;
     list.set(place, call.args.at(3), limits);
@@ -77,7 +77,7 @@ fn lset(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The place that one index names, negative ones from the end.
+/// Resolves an index, or returns `None` if it is out of range. Negative indexes count from the end.
 fn place(length: usize, index: i64) -> Option<usize> {
     let index = if index < 0 {
         index.checked_add(length as i64)?
@@ -142,7 +142,6 @@ fn ltrim(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Elements by place and value.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "lindex",

@@ -1,4 +1,4 @@
-//! The places of an element.
+//! LPOS: finds the indexes of a value in a list.
 
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::list::End;
@@ -10,9 +10,9 @@ struct Search {
     /// Matches to skip.
     skip: u64,
     from: End,
-    /// None = the first match alone, as a number.
+    /// COUNT. If `None`, the reply is a single index instead of an array.
     most: Option<usize>,
-    /// Elements to look at; 0 = all.
+    /// Maximum number of elements to compare; 0 means unlimited.
     looks: usize,
 }
 
@@ -104,7 +104,7 @@ fn parse_search(args: Args<'_>) -> Result<Search, Fault> {
     Ok(search)
 }
 
-/// Argument `i`; `refusal` is the answer to whatever is no such number.
+/// Parses argument `i` as a non-negative integer, or fails with `error`.
 fn not_negative(args: Args<'_>, i: usize, refusal: &'static str) -> Result<usize, Fault> {
     let number = args.integer(i).ok();
     number
@@ -112,7 +112,6 @@ fn not_negative(args: Args<'_>, i: usize, refusal: &'static str) -> Result<usize
         .ok_or(Fault::new(refusal))
 }
 
-/// Searching.
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "lpos",
     arity: -3,

@@ -1,4 +1,4 @@
-//! Moving several elements from one list to another.
+//! LMOVEM and BLMOVEM: move multiple elements between lists.
 
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
 use almandine_storage::Kind;
@@ -9,15 +9,15 @@ use crate::commands::wait::{deadline, wait_for};
 use crate::commands::{Call, Command, Outcome, Run};
 use crate::others::wait::Nothing;
 
-/// What is moved, and how.
+/// The options of a move.
 #[derive(Debug, Clone, Copy)]
 struct Query {
     from: End,
     to: End,
     most: usize,
-    /// Whether fewer than `most` are not moved.
+    /// EXACTLY: move nothing unless `count` elements are available.
     wants_all: bool,
-    /// Whether they keep their order; else each is moved for itself.
+    /// BULK: preserve the order of the elements instead of moving them one by one.
     keeps_order: bool,
 }
 
@@ -46,7 +46,7 @@ fn blmovem(call: &mut Call<'_>) -> Outcome {
 }
 
 impl Query {
-    /// `[COUNT|EXACTLY n OBO|BULK]` as the last words from argument `at` on; one element if there are none.
+    /// Parses a trailing `[COUNT|EXACTLY n OBO|BULK]` at argument `at`. The default is one element.
     fn parse(args: Args<'_>, (from, to): (End, End), at: usize) -> Result<Self, Fault> {
         let mut query = Query {
             from,
@@ -73,7 +73,7 @@ impl Query {
         Ok(query)
     }
 
-    /// Whether the elements end up in the other order than that in which they are popped.
+    /// Returns whether the order in the destination is the reverse of the pop order.
     fn reverses(self) -> bool {
         match self.keeps_order {
             true => self.from == End::Right,
@@ -82,8 +82,8 @@ impl Query {
     }
 }
 
-/// Moves elements from the list in argument 1 to the one in argument 2, and answers with them as they stand there; false if there
-/// are none, or too few.
+/// Moves elements from the list at argument 1 to the list at argument 2 and replies with them in destination order.
+/// Returns `false` if the source has too few.
 fn move_several(call: &mut Call<'_>, query: Query) -> Result<bool, Fault> {
     let (source, target, limits) = (call.args.at(1), call.args.at(2), call.thresholds);
     let db = &mut call.dbs[call.db];
@@ -113,7 +113,7 @@ fn move_several(call: &mut Call<'_>, query: Query) -> Result<bool, Fault> {
             .rev()
             .for_each(|it| list.push(End::Left, it, limits)),
     }
-    // Of one list Redis tells in the order in which things happen, of two it begins with the target.
+    // Match Redis's event order: pop first within one list, push first between two.
     if source == target {
         note_popped(call, source, query.from);
         note_pushed(call, target, query.to);
@@ -134,7 +134,6 @@ const KEYS: &[KeySpec] = &[
     KeySpec::key(2, KeyFlags::RW.union(KeyFlags::INSERT)),
 ];
 
-/// Moving several.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "blmovem",

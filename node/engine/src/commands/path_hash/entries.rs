@@ -1,11 +1,11 @@
-//! The entries of this family.
+//! Command table entries for path hashes.
 
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
 
 use super::{prefixes, read, scan, write};
 use crate::commands::{Command, Run};
 
-/// What those share that only read.
+/// Defaults for read-only commands.
 const READ: Command = Command {
     flags: Flags::READONLY,
     acl: Acl::PATHHASH,
@@ -15,14 +15,14 @@ const READ: Command = Command {
     ..Command::PLAIN
 };
 
-/// What those share that delete.
+/// Defaults for commands that delete.
 const DELETE: Command = Command {
     flags: Flags::WRITE,
     keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::DELETE))],
     ..READ
 };
 
-/// What those share that set fields.
+/// Defaults for commands that set fields.
 const SET: Command = Command {
     flags: Flags::DENYOOM.union(Flags::FAST).union(Flags::WRITE),
     keys: &[KeySpec::key(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
@@ -30,7 +30,6 @@ const SET: Command = Command {
     ..READ
 };
 
-/// Path hashes.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "phdel",

@@ -1,9 +1,10 @@
-//! Path hashes, as Valkey 9.2 has them: one key holds many paths, each with fields of its own.
+//! Path hash commands from Valkey 9.2. A path hash maps each of its paths to a hash of fields.
 //!
 //! ```text
-//!   write.rs   PHSET, PHMSET, PHDEL, PHPATHDEL
-//!   read.rs    what is said of paths that the client names
-//!   prefixes.rs   PHPREFIXES: what a text begins with        scan.rs   PHSCAN, PHPATHSCAN
+//!   write.rs     PHSET, PHMSET, PHDEL, PHPATHDEL
+//!   read.rs      lookups by path
+//!   prefixes.rs  PHPREFIXES
+//!   scan.rs      PHSCAN, PHPATHSCAN
 //! ```
 
 mod entries;
@@ -21,7 +22,7 @@ use almandine_catalog::{Args, Fault};
 pub use self::entries::COMMANDS;
 use super::{Call, Outcome};
 
-/// Argument `i`, a number that is not below `least`.
+/// Parses argument `i` as an integer of at least `min`.
 fn number(args: Args<'_>, i: usize, least: usize) -> Result<usize, Fault> {
     if i >= args.len() {
         return Err(Fault::SYNTAX);
@@ -31,7 +32,7 @@ fn number(args: Args<'_>, i: usize, least: usize) -> Result<usize, Fault> {
     number.ok_or(Fault::NOT_POSITIVE)
 }
 
-/// `FIELDS n` from argument `i` on, and then `n` times `width` arguments: where these are.
+/// Parses `FIELDS n` at argument `i` and returns the range of the next `n * width` arguments.
 fn listed(args: Args<'_>, i: usize, width: usize) -> Result<Range<usize>, Fault> {
     if !args.is(i, "fields") {
         return Err(Fault::SYNTAX);
@@ -44,10 +45,10 @@ fn listed(args: Args<'_>, i: usize, width: usize) -> Result<Range<usize>, Fault>
     }
 }
 
-/// Paths, and where the arguments for each are.
+/// Paths, each with the argument range of its fields.
 type Groups<'a> = Vec<(&'a [u8], Range<usize>)>;
 
-/// Paths from argument 2 on, each before its `FIELDS n ..`.
+/// Parses repeated `path FIELDS n ...` groups, starting at argument 2.
 fn groups(args: Args<'_>, width: usize) -> Result<Groups<'_>, Fault> {
     let (mut groups, mut i) = (Vec::new(), 2);
     while i < args.len() {

@@ -1,4 +1,4 @@
-//! PHPREFIXES: the paths that a text begins with, the longest first.
+//! PHPREFIXES: finds the paths that are prefixes of a string, longest first.
 
 use std::ops::Range;
 
@@ -8,16 +8,16 @@ use super::read::{all, values};
 use super::{Call, Outcome, listed, number};
 use crate::commands::random::check_length;
 
-/// What is told of each path beside its name.
+/// The data returned with each path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Payload {
-    /// All its fields.
+    /// All fields and values.
     Everything,
     /// The values of the fields at these arguments.
     Fields(Range<usize>),
 }
 
-/// Each option may come once.
+/// The options of PHPREFIXES. Each may appear once.
 #[derive(Debug, Default)]
 struct Options {
     lengths: Option<()>,
@@ -60,7 +60,7 @@ impl Options {
         Ok(options)
     }
 
-    /// The beginning of the text that paths may be as long as; none if not even the empty path may be shown.
+    /// Truncates `text` to the longest permitted match. Returns `None` if even the empty path is excluded.
     fn within<'a>(&self, text: &'a [u8]) -> Option<&'a [u8]> {
         let longest = match self.without_self {
             Some(()) => text.len().checked_sub(1)?,
@@ -97,7 +97,7 @@ pub(super) fn phprefixes(call: &mut Call<'_>) -> Outcome {
             }
         }
         count += 1;
-        // Many fields of many paths are a long reply to a short request.
+        // A short request can produce a huge reply, so enforce the size limit.
         check_length(reply, start)?;
     }
     reply.fill_array(header, count);

@@ -1,4 +1,4 @@
-//! What is said of paths that the client names.
+//! Read-only path hash commands.
 
 use almandine_catalog::Fault;
 use almandine_protocol::Reply;
@@ -7,7 +7,7 @@ use almandine_storage::Hash;
 use super::{Call, Outcome, groups};
 use crate::commands::element;
 
-/// The values of these fields, in one row.
+/// Writes the value of each named field, without an array header.
 pub(super) fn values<'f>(
     reply: &mut Reply<'_>,
     fields: Option<&Hash>,
@@ -18,7 +18,7 @@ pub(super) fn values<'f>(
     }
 }
 
-/// All fields with their values.
+/// Writes all fields and values as a map.
 pub(super) fn all(reply: &mut Reply<'_>, fields: &Hash) {
     reply.map(fields.len());
     for (field, value) in fields {

@@ -1,4 +1,4 @@
-//! Page by page: the paths in their order, and the fields of one path.
+//! PHPATHSCAN, which iterates over paths in order, and PHSCAN, which iterates over the fields at one path.
 
 use std::ops::Bound::{Excluded, Included};
 
@@ -12,10 +12,10 @@ use crate::commands::scan::{self, INVALID_CURSOR, Options};
 const COUNT: usize = 10;
 const OTHER_CURSOR: Fault = Fault::new("ERR cursor does not belong to this PREFIX");
 
-/// What a cursor begins with that names a path.
+/// Precedes the hex-encoded path in a cursor.
 const NAMES_PATH: &[u8] = b"1:";
 
-/// The path that a cursor stands behind; none = the beginning.
+/// Returns the path after which the scan resumes, or `None` for the initial cursor.
 fn behind(cursor: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
     if cursor == b"0" {
         return Ok(None);
@@ -32,7 +32,7 @@ fn behind(cursor: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
     path.map(Some).ok_or(INVALID_CURSOR)
 }
 
-/// The cursor behind a path.
+/// Returns a cursor that resumes after `path`.
 fn cursor_of(path: &[u8]) -> Vec<u8> {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let digits = path.iter().flat_map(|byte| [byte >> 4, byte & 15]);
@@ -40,7 +40,7 @@ fn cursor_of(path: &[u8]) -> Vec<u8> {
     NAMES_PATH.iter().copied().chain(digits).collect()
 }
 
-/// `[word text] [COUNT n]` from argument `i` on, each once.
+/// Parses `[word text] [COUNT n]` starting at argument `i`; each may appear once.
 fn options<'a>(
     args: Args<'a>,
     mut i: usize,

@@ -1,5 +1,4 @@
-//! What the commands tell the journal, the watchers and the subscribers, and what strangers may ask of them. Replies are tested by
-//! the conversations.
+//! Tests of propagation, notifications and hostile input for path hashes. Transcript tests cover the replies.
 
 use crate::commands::testing::{Bench, words};
 
@@ -45,7 +44,7 @@ fn a_refused_write_leaves_nothing() {
     }
 }
 
-/// A path of a megabyte is one as any other, and its cursor can be sent back.
+/// A 1 MiB path works like any other, and its cursor round-trips.
 #[test]
 fn long_paths_are_found_and_scanned() {
     let mut bench = Bench::new();

@@ -1,4 +1,4 @@
-//! Setting fields of paths, and deleting fields and paths.
+//! Commands that set and delete the fields and paths of a path hash.
 
 use std::ops::Range;
 
@@ -7,7 +7,7 @@ use almandine_catalog::{Args, Fault};
 
 use super::{Call, Outcome, groups, listed};
 
-/// The fields and values at these places.
+/// Returns the field-value pairs in `arg_range`.
 fn pairs<'a>(args: Args<'a>, places: &Range<usize>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
     let fields = places.clone().step_by(2);
     fields.map(move |i| (args.at(i), args.at(i + 1)))
@@ -15,7 +15,7 @@ fn pairs<'a>(args: Args<'a>, places: &Range<usize>) -> impl Iterator<Item = (&'a
 
 pub(super) fn phset(call: &mut Call<'_>) -> Outcome {
     let (args, key, path) = (call.args, call.args.at(1), call.args.at(2));
-    // Whether all fields must be there, or none.
+    // FXX requires all fields to exist; FNX requires that none do.
     let wanted = match (args.is(3, "fxx"), args.is(3, "fnx")) {
         (false, false) => None,
         (is_there, _) => Some(is_there),
@@ -94,7 +94,7 @@ pub(super) fn phpathdel(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// So many changes were made by deleting something of argument 1, which goes with its last path.
+/// Records deletions from the key at argument 1 and removes the key if no paths remain.
 fn told_of_deletion(call: &mut Call<'_>, changes: usize, event: &'static str) {
     let key = call.args.at(1);
     if changes == 0 {

@@ -1,4 +1,4 @@
-//! WAIT and WAITAOF: until enough replicas, and our own disk, have what this connection has written.
+//! WAIT and WAITAOF: block until the connection's writes have reached enough replicas and, optionally, the local disk.
 
 use almandine_catalog::{Args, Fault};
 use almandine_protocol::Reply;
@@ -51,7 +51,7 @@ fn await_all(
     replicas: i64,
     deadline_ms: Option<i64>,
 ) -> Outcome {
-    // What this batch has changed has no offset yet.
+    // The current batch's writes have no journal offset yet.
     let is_unwritten = call
         .changes
         .effects
@@ -77,7 +77,7 @@ fn await_all(
     })
 }
 
-/// The deadline in argument `i`, milliseconds; none for 0.
+/// Converts the millisecond timeout at argument `i` to a deadline. Returns `None` for 0, which means no timeout.
 fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Option<i64>, Fault> {
     let millis = args
         .integer(i)
@@ -86,7 +86,7 @@ fn deadline(args: Args<'_>, i: usize, now_ms: i64) -> Result<Option<i64>, Fault>
 }
 
 impl Acknowledgements {
-    /// Whether there are enough.
+    /// Returns whether the required acknowledgements have arrived.
     pub fn are_here(&self, services: Services<'_>) -> bool {
         let Some(offset) = self.offset else {
             return false;
@@ -96,7 +96,7 @@ impl Acknowledgements {
         is_synced && services.replication().count_acknowledged(offset, on_disk) >= self.replicas
     }
 
-    /// Says how many there are.
+    /// Writes the current acknowledgement counts.
     pub fn answer(&self, services: Services<'_>, reply: &mut Reply<'_>) {
         let offset = self.offset.unwrap_or_else(|| services.journal().offset());
         let replicas = services

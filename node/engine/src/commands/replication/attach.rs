@@ -1,4 +1,4 @@
-//! What a replica says before the stream flows to it: REPLCONF, PSYNC, SYNC.
+//! The primary's side of the replication handshake: REPLCONF, PSYNC and SYNC.
 
 use almandine_catalog::Fault;
 use almandine_cluster::id::NodeId;
@@ -8,7 +8,7 @@ use crate::commands::{Call, Outcome};
 use crate::journal::{History, Id};
 use crate::replication::{Announced, Attachment, Start};
 
-/// Longest address that a replica may announce, bytes.
+/// Length limit in bytes for the address that a replica announces.
 const ADDRESS_MAX: usize = 256;
 
 pub(super) fn replconf(call: &mut Call<'_>) -> Outcome {
@@ -22,7 +22,7 @@ pub(super) fn replconf(call: &mut Call<'_>) -> Outcome {
         return confirm_identity(call);
     }
     for i in (1..call.args.len()).step_by(2) {
-        // These two are no business of a client's, and never answered.
+        // ACK and GETACK only have meaning on a replication link, and never get a reply.
         if call.args.is(i, "ack") || call.args.is(i, "getack") {
             return Ok(());
         }
@@ -32,7 +32,8 @@ pub(super) fn replconf(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A node that wants to follow asks up to where its stream and ours are the same: what it has beyond that it will lose.
+/// Handles `REPLCONF history`: replies with the last offset that both nodes' histories share. The prospective replica
+/// will lose its writes beyond it.
 fn tell_common(call: &mut Call<'_>) -> Outcome {
     let printed = std::str::from_utf8(call.args.at(2)).map_err(|_| Fault::SYNTAX)?;
     let journal = call.services.journal();
@@ -54,7 +55,7 @@ fn confirm_identity(call: &mut Call<'_>) -> Outcome {
             false => Fault::new("LOADING This node is recovering its cluster state"),
         });
     }
-    // The replica quarantines what this history lacks, which is needless unless a sync follows.
+    // The replica quarantines the writes missing from this history, so reply only if a sync can follow.
     check_may_serve_replicas(call)?;
     let journal = call.services.journal();
     let history = journal.history().print(journal.offset());
@@ -62,7 +63,7 @@ fn confirm_identity(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The option at argument `i` and its value.
+/// Records the REPLCONF option at argument `i` and its value.
 fn note(call: &mut Call<'_>, i: usize) -> Outcome {
     let (args, value) = (call.args, call.args.at(i + 1));
     let announced = call.session.announced.get_or_insert_default();
@@ -79,7 +80,7 @@ fn note(call: &mut Call<'_>, i: usize) -> Outcome {
         let ip = String::from_utf8_lossy(value).into_owned();
         announced.ip = (!ip.is_empty()).then_some(ip);
     } else if args.is(i, "capa") {
-        // Those that are not known are those of later versions.
+        // Ignore unknown capabilities, which newer versions may send.
         announced.finds_end |= value.eq_ignore_ascii_case(b"eof");
         announced.takes_id |= value.eq_ignore_ascii_case(b"psync2");
         announced.reads_redis |= value.eq_ignore_ascii_case(b"rdb-redis");
@@ -118,7 +119,7 @@ pub(super) fn psync(call: &mut Call<'_>) -> Outcome {
         take_over(call, id)?;
     }
     let next = number::parse_i64(call.args.at(2)).ok_or(Fault::NOT_INTEGER)?;
-    // The first byte has the number 1.
+    // PSYNC offsets are 1-based.
     let offset = u64::try_from(next)
         .ok()
         .and_then(|next| next.checked_sub(1));
@@ -131,7 +132,7 @@ pub(super) fn psync(call: &mut Call<'_>) -> Outcome {
     )
 }
 
-/// Our primary wants us in its place: it has stopped, and we have all that it had.
+/// Handles PSYNC FAILOVER by promoting this node. The old primary has paused writes and this replica has caught up.
 fn take_over(call: &mut Call<'_>, id: Option<Id>) -> Outcome {
     if !call.services.replication().is_replica() {
         return Err(Fault::new("ERR PSYNC FAILOVER can't be sent to a master."));
@@ -154,7 +155,7 @@ fn take_over(call: &mut Call<'_>, id: Option<Id>) -> Outcome {
     Ok(())
 }
 
-/// Refuses while no replica may sync from this node.
+/// Fails if this node cannot currently serve a sync.
 fn check_may_serve_replicas(call: &Call<'_>) -> Outcome {
     if call.services.replication().is_failing_over() {
         return Err(Fault::new("NOMASTERLINK Can't SYNC while failing over"));
@@ -166,7 +167,7 @@ fn check_may_serve_replicas(call: &Call<'_>) -> Outcome {
     }
     let cluster = call.services.cluster();
     if cluster.is_some_and(|cluster| cluster.is_whole() == Some(false)) {
-        // Nobody is to copy what is left: others have more.
+        // A replica must not replace its more complete data with this node's.
         return Err(Fault::new(
             "NOMASTERLINK Can't SYNC while the data of this node is incomplete",
         ));

@@ -1,11 +1,10 @@
-//! The entries of this family.
+//! Command table entries for replication.
 
 use almandine_catalog::{Acl, Flags, Group};
 
 use super::{acknowledged, attach, failover, follow, role};
 use crate::commands::{Command, Run};
 
-/// REPLICAOF and the rest.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "failover",

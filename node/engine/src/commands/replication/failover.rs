@@ -1,4 +1,4 @@
-//! FAILOVER: one of the replicas takes the node's place.
+//! FAILOVER: a switchover from this primary to one of its replicas.
 
 use almandine_catalog::Fault;
 
@@ -67,7 +67,7 @@ pub(super) fn failover(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// `[TO host port [FORCE]] [TIMEOUT ms]`, in any order as Redis takes them.
+/// The parsed `[TO host port [FORCE]] [TIMEOUT ms]`. As in Redis, the options may appear in any order.
 type Options = (Option<(String, i64)>, Option<i64>, bool);
 
 fn parse(call: &Call<'_>) -> Result<Options, Fault> {
@@ -97,7 +97,7 @@ fn parse(call: &Call<'_>) -> Result<Options, Fault> {
     Ok((target, timeout_ms, is_forced))
 }
 
-/// Whether a replica listens there and has the stream.
+/// Checks that the address belongs to an online replica.
 fn check(call: &Call<'_>, host: String, port: i64) -> Result<(String, u16), Fault> {
     let port = u16::try_from(port).ok();
     let found = port.and_then(|port| Some((port, call.services.replication().find(&host, port)?)));

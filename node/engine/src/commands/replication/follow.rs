@@ -1,4 +1,4 @@
-//! REPLICAOF: the node follows another one, or none any more.
+//! REPLICAOF: starts or stops replicating from another server.
 
 use almandine_catalog::Fault;
 use almandine_cluster::topology::ExternalPrimary;
@@ -26,7 +26,7 @@ pub(super) fn replicaof(call: &mut Call<'_>) -> Outcome {
     let port = number::parse_i64(call.args.at(2)).and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or(Fault::new("ERR Invalid master port"))?;
     let host = String::from_utf8_lossy(call.args.at(1)).into_owned();
-    // Whoever waits for the next attempt has it made at once.
+    // If the link has failed, repeating the command triggers an immediate retry.
     let is_known = call
         .services
         .replication()

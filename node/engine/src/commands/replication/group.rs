@@ -1,10 +1,11 @@
-//! REPLICAOF and FAILOVER in a replication group: its nodes agree whom they follow, so the command is done when they have decided it.
+//! REPLICAOF and FAILOVER in a replication group, where role changes take effect once they are committed through Raft.
 //!
-//! ```text
-//!   to the primary    REPLICAOF host port    the whole group copies that server      REPLICAOF NO ONE   it does no more
-//!                     FAILOVER               a replica takes its place; a server outside that copies the group may, too
-//!   to a replica                                                                     REPLICAOF NO ONE   it takes the primary's place
-//! ```
+//! | Sent to | Command | Effect |
+//! |---|---|---|
+//! | primary | `REPLICAOF host port` | the group replicates from that external server |
+//! | primary | `REPLICAOF NO ONE` | the group stops replicating from the external server |
+//! | primary | `FAILOVER` | a replica, which may be outside the group, is promoted |
+//! | replica | `REPLICAOF NO ONE` | that replica is promoted |
 
 use std::net::IpAddr;
 
@@ -20,7 +21,7 @@ use crate::replication::Plan;
 
 const NO_GROUP: Fault = Fault::new("ERR This instance is of no replication group");
 
-/// Copy `outside`, or nobody.
+/// Handles REPLICAOF. `target` is `None` for NO ONE.
 pub(super) fn replicaof(call: &mut Call<'_>, outside: Option<ExternalPrimary>) -> Outcome {
     let cluster_view = call.cluster.cluster_view().ok_or(NO_GROUP)?.clone();
     let (node, topology) = (cluster_view.myself, &cluster_view.topology);
@@ -32,7 +33,7 @@ pub(super) fn replicaof(call: &mut Call<'_>, outside: Option<ExternalPrimary>) -
         .cluster()
         .is_some_and(|it| !matches!(it.heard().hand_over_state, "" | "no-failover"));
     match (topology.leads(node), outside) {
-        // Tools follow a promotion with this command to every other node, which may not have applied it yet.
+        // After a promotion, tools send this command to all other nodes, which may not have applied the promotion yet.
         _ if member.is_some() && (member == cluster_view.primary() || is_handing_over) => {
             call.reply.ok();
             Ok(())
@@ -47,7 +48,7 @@ pub(super) fn replicaof(call: &mut Call<'_>, outside: Option<ExternalPrimary>) -
             call.reply.ok();
             Ok(())
         }
-        // The place of the primary is this node's, with the primary's help if it can give any: then nothing is lost.
+        // Promote this node, through a lossless switchover if the primary is reachable.
         (false, None) => {
             call.session.client.profile().wants_promotion = true;
             call.cluster.want(ClusterChange::FailOver(Force::IfDown));
@@ -72,20 +73,21 @@ fn member_at(topology: &Topology, place: &ExternalPrimary) -> Option<NodeId> {
     found.map(|(node, _)| *node)
 }
 
-/// Whether a failover is under way that the group decides.
+/// Returns whether a switchover within the group is in progress.
 pub(super) fn is_switching(call: &Call<'_>) -> bool {
     let cluster = call.services.cluster();
     cluster.is_some_and(|cluster| cluster.heard().is_switching)
 }
 
-/// Gives up such a failover.
+/// Aborts the group's switchover.
 pub(super) fn abort(call: &mut Call<'_>) -> Outcome {
     call.services.orders().give(Order::Switch(Switch::Abort));
     call.reply.ok();
     Ok(())
 }
 
-/// Has a replica of the group take the place of this node; false if the plan names a server outside, or no replica is of the group.
+/// Starts a switchover to a replica in the group. Returns `false` if the target is external or no connected replica is
+/// a member.
 pub(super) fn begin(call: &mut Call<'_>, plan: &Plan) -> bool {
     let Some(cluster_view) = call.cluster.cluster_view() else {
         return false;
@@ -105,7 +107,7 @@ pub(super) fn begin(call: &mut Call<'_>, plan: &Plan) -> bool {
     if members.is_empty() {
         return false;
     }
-    // The next command may ask for it already.
+    // Set the flag now, so that the very next command sees the switchover.
     if let Some(cluster) = call.services.cluster() {
         cluster.heard().is_switching = true;
     }

@@ -1,4 +1,4 @@
-//! Replication: who follows whom, and what a replica says to its primary.
+//! Replication commands: role changes, the replica handshake and WAIT.
 
 mod acknowledged;
 mod attach;

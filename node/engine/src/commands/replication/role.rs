@@ -1,4 +1,4 @@
-//! ROLE: who this node is to others.
+//! ROLE: reports the node's replication role.
 
 use crate::commands::{Call, Outcome};
 use crate::replication::{LinkState, ReplicaState};

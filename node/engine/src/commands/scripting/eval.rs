@@ -1,4 +1,4 @@
-//! EVAL, EVALSHA, FCALL, and the same for what only reads.
+//! EVAL, EVALSHA, FCALL and their read-only variants.
 
 use almandine_catalog::{Acl, Begin, Fault, Find, Flags, Group, KeyFlags, KeySpec};
 use almandine_lua::Dialect;
@@ -82,7 +82,7 @@ fn call_function(call: &mut Call<'_>, is_read_only: bool) -> Outcome {
     )
 }
 
-/// Argument 2: how many of the arguments behind it are keys.
+/// Parses and validates `numkeys` at argument 2.
 fn key_count(call: &Call<'_>, no_number: Fault) -> Result<usize, Fault> {
     let count = call.args.integer(2).map_err(|_| no_number)?;
     let most = call.args.len() as i64 - 3;
@@ -128,7 +128,6 @@ const KEYS: &[KeySpec] = &[keys(
 const READ_KEYS: &[KeySpec] = &[keys(KeyFlags::RO.union(KeyFlags::ACCESS))];
 const COMPLEXITY: &str = "Depends on what is run.";
 
-/// The entries of this family.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "eval",

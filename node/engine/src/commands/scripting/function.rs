@@ -1,4 +1,4 @@
-//! FUNCTION: the libraries whose functions FCALL calls.
+//! FUNCTION: manages the libraries of functions that FCALL runs.
 
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, Fault, Flags, Group, Traits};
@@ -18,7 +18,7 @@ fn delete(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replicas and the append-only file get the command as it was sent.
+/// Marks the command for verbatim propagation to replicas and the AOF.
 fn changed(call: &mut Call<'_>) {
     call.changes.dirty += 1;
 }
@@ -289,7 +289,6 @@ const SPECIAL: &[&str] = &[
 const WRITES: Flags = PLAIN.union(Flags::WRITE);
 const GROWS: Flags = WRITES.union(Flags::DENYOOM);
 
-/// The entries of this family.
 pub static COMMANDS: &[Command] = &[Command {
     name: "function",
     arity: -2,

@@ -1,7 +1,7 @@
-//! Scripts and functions.
+//! Commands for Lua scripts and functions.
 //!
-//! A handler here finds what is to be run and leaves it in the field `program` of its call; the shard runs it, as it does the
-//! queue of EXEC.
+//! A handler only resolves the code to run and stores it in `call.program`. The shard then runs it, as it does the
+//! commands queued for EXEC.
 
 pub mod eval;
 pub mod function;

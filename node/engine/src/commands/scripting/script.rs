@@ -1,4 +1,4 @@
-//! SCRIPT: the scripts of EVALSHA.
+//! SCRIPT: manages the script cache.
 
 use almandine_catalog::{Acl, Fault, Flags, Group};
 use almandine_lua::Dialect;
@@ -12,7 +12,6 @@ fn debug(call: &mut Call<'_>) -> Outcome {
         .iter()
         .any(|word| call.args.is(2, word))
     {
-        // There is no debugger to be turned on.
         true if !call.args.is(2, "no") => Err(Fault::new("ERR There is no debugger for scripts")),
         true => {
             call.reply.ok();
@@ -103,7 +102,7 @@ fn tell_help(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// What the subcommands have in common.
+/// Defaults for the subcommands.
 const SUBCOMMAND: Command = Command {
     acl: Acl::SCRIPTING,
     group: Group::Scripting,
@@ -120,7 +119,6 @@ const EXISTS_TIPS: &[&str] = &[
 pub(super) const ONE_SHARD: &[&str] =
     &["request_policy:all_shards", "response_policy:one_succeeded"];
 
-/// The entries of this family.
 pub static COMMANDS: &[Command] = &[Command {
     name: "script",
     arity: -2,

@@ -73,7 +73,7 @@ fn cleanup(call: &mut Call<'_>) -> Outcome {
     remove(call)
 }
 
-/// The lock is held until the files of the backup are removed.
+/// Locks the backup directory until the backup's files are removed.
 fn lock_directory(call: &Call<'_>) -> Outcome {
     // A node without actors writes no files.
     if !call.services.orders().are_carried_out() {
@@ -89,7 +89,7 @@ fn remove(call: &mut Call<'_>) -> Outcome {
     carry_out(call, FileOrder::RemoveBackup { client })
 }
 
-/// The answer comes when it is done, but inside a transaction at once.
+/// Submits a file operation and replies when it completes, or immediately inside a transaction.
 fn carry_out(call: &mut Call<'_>, what: FileOrder) -> Outcome {
     if !call.in_exec {
         return wait_for(call, what);
@@ -163,7 +163,6 @@ const LOOK: Command = Command {
     ..CHANGE
 };
 
-/// The entry.
 pub(super) const BACKUP: Command = Command {
     name: "backup",
     arity: 2,

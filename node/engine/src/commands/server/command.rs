@@ -1,4 +1,4 @@
-//! COMMAND: what there is to know about the commands.
+//! COMMAND: introspection of the command table.
 
 use almandine_catalog::{
     Acl, Args, Begin, Fault, Find, Flags, Group, KeyFlags, KeySpec, Traits, docs, index, keys,
@@ -8,7 +8,7 @@ use almandine_storage::glob::Glob;
 
 use crate::commands::{Call, Command, Outcome, Run, help, table};
 
-/// Those that clients have a name for, without subcommands.
+/// Returns the top-level commands that clients can call.
 fn commands() -> impl Iterator<Item = &'static Command> {
     let commands = table::index().callable().map(table::entry);
     commands.filter(|command| !command.name.contains('|'))
@@ -96,13 +96,13 @@ fn command_list(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// What COMMAND LIST lists.
+/// The FILTERBY option of COMMAND LIST.
 pub(crate) enum Filter {
     All,
     Nothing,
     Group(Group),
     Category(Acl),
-    /// A glob in lower case, as the names are.
+    /// A glob, lowercased to match command names.
     Pattern(Glob<'static>),
 }
 
@@ -139,7 +139,7 @@ impl Filter {
     }
 }
 
-/// Answers the keys of `request`, each written by `write`.
+/// Replies with the keys of `request`, using `write` for each.
 fn answer_keys(
     reply: &mut Reply<'_>,
     request: Args<'_>,
@@ -172,7 +172,7 @@ pub(crate) fn describe<H: Copy>(reply: &mut Reply<'_>, command: &almandine_catal
     reply.integer(i64::from(command.arity));
     write_names(
         reply,
-        // Redis keeps this one to itself.
+        // Redis does not expose this flag.
         command
             .flags
             .difference(Flags::MAY_REPLICATE)
@@ -209,7 +209,7 @@ pub(crate) fn describe<H: Copy>(reply: &mut Reply<'_>, command: &almandine_catal
     }
 }
 
-/// A set of simple strings.
+/// Writes a set of simple strings.
 fn write_names(reply: &mut Reply<'_>, names: impl Iterator<Item = String>) {
     let place = reply.reserve();
     let mut count = 0;
@@ -298,7 +298,6 @@ const HELP: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// COMMAND.
 pub(super) const COMMAND: Command = Command {
     name: "command",
     arity: -1,

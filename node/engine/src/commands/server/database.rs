@@ -1,4 +1,4 @@
-//! Whole databases: how many keys, none, the other one's.
+//! DBSIZE, FLUSHALL, FLUSHDB and SWAPDB.
 
 use std::sync::{Arc, mpsc};
 
@@ -73,7 +73,7 @@ fn swapdb(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Empties the databases of `scope`. Nothing tells of the single keys but the watchers, as in Redis.
+/// Empties the databases in `scope`. As in Redis, watched keys are invalidated but no per-key events are sent.
 fn flush(call: &mut Call<'_>, scope: Scope) -> Outcome {
     let is_lazy = match (call.args.len(), call.params.lazyfree_lazy_user_flush) {
         (1, by_default) => by_default,
@@ -128,12 +128,12 @@ fn flush(call: &mut Call<'_>, scope: Scope) -> Outcome {
     Ok(())
 }
 
-/// Whether FLUSHALL must replace the snapshot file. One that is replayed from the append-only file must not.
+/// Returns whether FLUSHALL must replace the RDB file. It must not during AOF replay.
 fn needs_snapshot(call: &Call<'_>) -> bool {
     !call.params.save.is_empty() && !call.services.saving().is_loading()
 }
 
-/// Orders the snapshot file to be replaced by one without keys, before `reply` is sent.
+/// Requests that the RDB file be replaced with an empty one before `reply` is sent.
 fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
     let readers = call.params.rdb_readers();
     let version = readers.version_for(call.dbs.rdb_version());
@@ -156,7 +156,7 @@ fn save_empty_snapshot(call: &Call<'_>, reply: Option<Arc<DeferredReply>>) {
     }
 }
 
-/// The watchers of the keys of `db` that exist now, or will when the contents of `replacement` stand in its place.
+/// Invalidates the watched keys of `db` that exist now or will exist after a swap with `replacement`.
 fn touch_watched(call: &mut Call<'_>, db: usize, replacement: Option<usize>) {
     for key in call.others.watches.keys_of(db) {
         let exists = call.dbs[db].view(&key).is_some();
@@ -166,7 +166,6 @@ fn touch_watched(call: &mut Call<'_>, db: usize, replacement: Option<usize>) {
     }
 }
 
-/// DBSIZE.
 pub(super) const DBSIZE: Command = Command {
     name: "dbsize",
     arity: 1,
@@ -181,7 +180,6 @@ pub(super) const DBSIZE: Command = Command {
     ..Command::PLAIN
 };
 
-/// FLUSHALL.
 pub(super) const FLUSHALL: Command = Command {
     name: "flushall",
     arity: -1,
@@ -202,7 +200,6 @@ pub(super) const FLUSHALL: Command = Command {
     ..Command::PLAIN
 };
 
-/// FLUSHDB.
 pub(super) const FLUSHDB: Command = Command {
     name: "flushdb",
     arity: -1,
@@ -222,7 +219,6 @@ pub(super) const FLUSHDB: Command = Command {
     ..Command::PLAIN
 };
 
-/// SWAPDB.
 pub(super) const SWAPDB: Command = Command {
     name: "swapdb",
     arity: 3,

@@ -1,4 +1,4 @@
-//! HOTKEYS: which keys cost most, as Redis 8.6 and later tell it.
+//! HOTKEYS: finds the keys that use the most CPU time or network traffic, as in Redis 8.6.
 
 use almandine_catalog::{Args, Fault, Flags, Group};
 use almandine_protocol::Reply;
@@ -7,7 +7,7 @@ use crate::commands::help::help;
 use crate::commands::{Call, Command, Outcome, Run};
 use crate::stats::hot_keys::{HotKeys, Plan};
 
-/// Keys that can be shown.
+/// Maximum number of keys reported.
 const COUNT_MAX: i64 = 64;
 const SECONDS_MAX: i64 = 1_000_000;
 
@@ -193,7 +193,7 @@ fn number(reply: &mut Reply<'_>, name: &str, number: u64) {
     reply.integer(i64::try_from(number).unwrap_or(i64::MAX));
 }
 
-/// Keys and what they cost, the dearest first.
+/// Writes keys with their costs, highest first.
 fn rank(reply: &mut Reply<'_>, name: &str, keys: Vec<(&[u8], u64)>) {
     reply.bulk(name.as_bytes());
     reply.array(keys.len() * 2);
@@ -253,7 +253,6 @@ const MEASURE: Command = Command {
     ..Command::PLAIN
 };
 
-/// HOTKEYS.
 pub(super) const HOTKEYS: Command = Command {
     name: "hotkeys",
     arity: -2,

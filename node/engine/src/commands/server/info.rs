@@ -1,4 +1,4 @@
-//! INFO: what the server knows about itself, the sections of `report/` as text.
+//! INFO: renders the sections of `report/` as text.
 
 mod text;
 
@@ -21,7 +21,7 @@ use crate::report::server::{Server, cpu_fields};
 use crate::report::tls::Tls;
 use crate::stats::process::CpuTime;
 
-/// A section: the word by which it is asked for, its title, whether INFO alone shows it, and who takes and writes it.
+/// An INFO section. Clients request it by `name`; default sections also appear in a plain INFO.
 struct Section {
     name: &'static str,
     title: &'static str,
@@ -29,7 +29,7 @@ struct Section {
     write: fn(&mut Source<'_>, &mut Text),
 }
 
-/// In the order in which they are shown.
+/// All sections, in output order.
 const SECTIONS: &[Section] = &[
     section("server", "Server", |from, to| {
         Server::take(from.shared, from.now_ms).fields(to);
@@ -95,7 +95,7 @@ const fn section(
     }
 }
 
-/// Whether one of the words of the request asks for a section.
+/// Returns whether the arguments select the section.
 fn asks_for(args: Args<'_>, name: &str, is_default: bool) -> bool {
     if args.len() == 1 {
         return is_default;
@@ -121,22 +121,21 @@ fn write<'s>(call: &mut Call<'_>, sections: impl Iterator<Item = &'s Section>) -
     text
 }
 
-/// Words that name no section are ignored, so that tools may ask a server that is older than they are.
+/// Ignores unknown section names, so that newer tools work with older servers.
 fn info(call: &mut Call<'_>) -> Outcome {
     let text = write(call, SECTIONS.iter());
     call.reply.verbatim(b"txt", text.as_bytes());
     Ok(())
 }
 
-/// For a port that has only some sections, and one of its own, `own`, which INFO alone shows: what the request asks for of the
-/// former, and whether it asks for the latter.
+/// Renders INFO for a port that exposes only the sections in `names` plus a default section, `extra`, which the caller
+/// writes. Returns the text and whether `extra` was requested.
 pub(crate) fn sections(call: &mut Call<'_>, names: &[&str], own: &str) -> (Text, bool) {
     let named = SECTIONS.iter();
     let text = write(call, named.filter(|section| names.contains(&section.name)));
     (text, asks_for(call.args, own, true))
 }
 
-/// INFO.
 pub(super) const INFO: Command = Command {
     name: "info",
     arity: -1,
@@ -160,7 +159,7 @@ pub(super) const INFO: Command = Command {
 mod tests {
     use crate::commands::testing::Bench;
 
-    /// The titles in an answer.
+    /// Runs `line` and returns the section titles in its reply.
     fn titles(bench: &mut Bench, line: &str) -> Vec<String> {
         let answer = bench.run(line);
         let titles = answer.lines().filter_map(|line| line.strip_prefix("# "));

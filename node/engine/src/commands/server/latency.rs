@@ -1,4 +1,4 @@
-//! LATENCY: what took long, and how long commands take.
+//! LATENCY: latency spikes and per-command latency histograms.
 
 mod doctor;
 mod graph;
@@ -65,7 +65,7 @@ const HELP: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Commands without a call, and names that nobody has, are left out. The name of a container stands for its subcommands.
+/// Skips unknown commands and those that were never called. A container's name includes its subcommands.
 fn latency_histogram(call: &mut Call<'_>) -> Outcome {
     let ids: Vec<CommandId> = match call.args.len() {
         2 => table::index().ids().collect(),
@@ -93,7 +93,7 @@ fn latency_histogram(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The command of this name and its subcommands.
+/// Returns the named command and its subcommands.
 fn family(name: &[u8]) -> Vec<CommandId> {
     let Some(id) = table::index().find_full(name) else {
         return Vec::new();
@@ -147,7 +147,6 @@ fn latency_reset(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// LATENCY.
 pub(super) const LATENCY: Command = Command {
     name: "latency",
     arity: -2,

@@ -1,15 +1,15 @@
-//! LOLWUT: a garnet, cut anew every time, and the version.
+//! LOLWUT: draws a randomly shaded garnet and prints the version.
 
 use almandine_catalog::{Flags, Group};
 use almandine_storage::Rng;
 
 use crate::commands::{Call, Command, Outcome, Run};
 
-/// Rows of the stone, half of its widest row, and how many rows its crown has.
+/// Dimensions of the drawing, in characters.
 const ROWS: i64 = 13;
 const HALF_WIDTH: i64 = 18;
 const CROWN_ROWS: i64 = 4;
-/// Facets are lit from one of so many sides.
+/// Characters used to shade the facets.
 const SHADES: &[u8] = b" .:-=+*#%@";
 
 fn lolwut(call: &mut Call<'_>) -> Outcome {
@@ -27,7 +27,7 @@ fn lolwut(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A cut stone seen from the side: the table above, a crown, a girdle, and a pavilion that ends in a point.
+/// Draws a cut gem from the side, with a flat top and a pointed bottom.
 fn stone(rng: &mut Rng) -> String {
     let mut facets = [[0_u8; 6]; 4];
     for shade in facets.as_flattened_mut() {
@@ -50,7 +50,7 @@ fn stone(rng: &mut Rng) -> String {
     text
 }
 
-/// From the table outwards, then inwards to the point.
+/// Returns half the width of a row. It grows until `CROWN_ROWS` and then shrinks to zero.
 fn half_width(row: i64) -> i64 {
     if row <= CROWN_ROWS {
         HALF_WIDTH - (CROWN_ROWS - row) * 2
@@ -76,12 +76,11 @@ fn facet_row(row: i64) -> usize {
     }
 }
 
-/// One of six facets side by side.
+/// Returns which of a row's six facets contains `column`.
 fn facet_column(column: i64, half: i64) -> usize {
     usize::try_from((column + half) * 6 / (2 * half + 1)).unwrap_or_default()
 }
 
-/// LOLWUT.
 pub(super) const LOLWUT: Command = Command {
     name: "lolwut",
     arity: -1,

@@ -1,4 +1,4 @@
-//! MEMORY: what the memory is used for.
+//! MEMORY: memory usage reports and allocator control.
 
 mod doctor;
 mod stats;
@@ -55,7 +55,7 @@ fn memory_malloc_stats(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The memory of the keys belongs to the shard's thread, which is this one.
+/// Purges on the current thread, which is the shard's and therefore owns the keys' memory.
 fn memory_purge(call: &mut Call<'_>) -> Outcome {
     (call.services.origin().allocator.purge)();
     call.reply.ok();
@@ -68,7 +68,6 @@ fn memory_stats(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// MEMORY.
 pub(super) const MEMORY: Command = Command {
     name: "memory",
     arity: -2,

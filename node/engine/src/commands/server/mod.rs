@@ -1,4 +1,4 @@
-//! The server commands, a file for each noun.
+//! Server administration commands.
 
 use almandine_catalog::{Flags, Group, Secrets, Traits};
 
@@ -23,7 +23,6 @@ pub(crate) use command::{Filter as CommandFilter, describe};
 pub(crate) use debug::guard as guard_debug;
 pub(crate) use info::sections as info_sections;
 
-/// The entries of this family.
 pub static COMMANDS: &[Command] = &[
     backup::BACKUP,
     saves::BGREWRITEAOF,

@@ -10,7 +10,7 @@ fn monitor(call: &mut Call<'_>) -> Outcome {
         return Err(Fault::new(refusal));
     }
     if call.session.client.profile().monitors {
-        // As in Redis: whoever sees everything already gets no other answer.
+        // As in Redis, a repeated MONITOR gets no reply.
         return Ok(());
     }
     call.others.outgoing.monitors.add(&call.session.client);
@@ -19,7 +19,6 @@ fn monitor(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The entry.
 pub(super) const MONITOR: Command = Command {
     name: "monitor",
     arity: 1,

@@ -1,4 +1,4 @@
-//! The process: its end, and its clock.
+//! SHUTDOWN and TIME.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -25,7 +25,7 @@ fn shutdown(call: &mut Call<'_>) -> Outcome {
         return Err(Fault::SYNTAX);
     }
     if aborts {
-        // Once it is told, nothing is in progress any more.
+        // The shutdown counts as aborted once the effect has been submitted.
         if !call.services.is_ending()
             || !call
                 .services
@@ -45,11 +45,11 @@ fn shutdown(call: &mut Call<'_>) -> Outcome {
     {
         return Err(SHUTDOWN_FAILED);
     }
-    // The end of the connection is the answer, unless the node cannot end.
+    // On success the connection closes. A reply is sent only if the shutdown fails.
     call.wait(Wait::for_others())
 }
 
-/// The clock itself, not the one of the batch: this command is asked to measure with.
+/// Reads the system clock instead of the batch's cached time, because clients use TIME for measurements.
 fn time(call: &mut Call<'_>) -> Outcome {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -60,7 +60,6 @@ fn time(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// SHUTDOWN.
 pub(super) const SHUTDOWN: Command = Command {
     name: "shutdown",
     arity: -1,
@@ -84,7 +83,6 @@ pub(super) const SHUTDOWN: Command = Command {
     ..Command::PLAIN
 };
 
-/// TIME.
 pub(super) const TIME: Command = Command {
     name: "time",
     arity: 1,

@@ -1,4 +1,4 @@
-//! Snapshots and the append-only file as clients order them.
+//! SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE.
 
 use almandine_catalog::{Acl, Fault, Flags, Group};
 
@@ -8,7 +8,7 @@ use crate::others::wait::Wait;
 
 const SAVING: Fault = Fault::new("ERR Background save already in progress");
 
-/// Only this client waits; the others go on.
+/// Blocks only the calling client; other clients are served during the save.
 fn save(call: &mut Call<'_>) -> Outcome {
     {
         let mut state = call.services.saving().lock();
@@ -39,7 +39,7 @@ pub(in crate::commands::server) fn load_log(call: &mut Call<'_>) -> Outcome {
     wait_for(call, FileOrder::Reload { client })
 }
 
-/// The answer comes when it is done.
+/// Submits a file operation and blocks the client until it completes.
 pub(super) fn wait_for(call: &mut Call<'_>, what: FileOrder) -> Outcome {
     order(call, what);
     call.wait(Wait::for_others())
@@ -96,7 +96,7 @@ fn bgrewriteaof(call: &mut Call<'_>) -> Outcome {
 }
 
 pub(super) fn order(call: &Call<'_>, order: FileOrder) {
-    // Clients are served only once the tree stands.
+    // The result can be ignored: clients are served only after the actors have started.
     call.services.orders().give(Order::Files(order));
 }
 
@@ -106,7 +106,6 @@ fn lastsave(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// BGREWRITEAOF.
 pub(super) const BGREWRITEAOF: Command = Command {
     name: "bgrewriteaof",
     arity: 1,
@@ -121,7 +120,6 @@ pub(super) const BGREWRITEAOF: Command = Command {
     ..Command::PLAIN
 };
 
-/// BGSAVE.
 pub(super) const BGSAVE: Command = Command {
     name: "bgsave",
     arity: -1,
@@ -137,7 +135,6 @@ pub(super) const BGSAVE: Command = Command {
     ..Command::PLAIN
 };
 
-/// LASTSAVE.
 pub(super) const LASTSAVE: Command = Command {
     name: "lastsave",
     arity: 1,
@@ -152,7 +149,6 @@ pub(super) const LASTSAVE: Command = Command {
     ..Command::PLAIN
 };
 
-/// SAVE.
 pub(super) const SAVE: Command = Command {
     name: "save",
     arity: 1,

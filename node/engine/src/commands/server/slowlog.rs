@@ -1,4 +1,4 @@
-//! SLOWLOG and COMMANDLOG: commands that took long, asked much or answered much.
+//! SLOWLOG and COMMANDLOG: logs of slow commands, large requests and large replies.
 
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Fault, Flags, Group};
@@ -7,7 +7,7 @@ use crate::commands::help::help;
 use crate::commands::{Call, Command, Outcome, Run};
 use crate::stats::commandlog::Kind;
 
-/// Entries told when no count is given.
+/// Default number of entries returned.
 const DEFAULT_COUNT: usize = 10;
 
 fn commandlog_get(call: &mut Call<'_>) -> Outcome {
@@ -100,7 +100,7 @@ fn slowlog_reset(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The third argument: how many entries, -1 = all.
+/// Parses the entry count at argument 2; -1 means all.
 fn count(call: &Call<'_>) -> Result<usize, Fault> {
     let refusal = || Fault::new("ERR count should be greater than or equal to -1");
     match call.args.integer(2).map_err(|_| refusal())? {
@@ -109,7 +109,7 @@ fn count(call: &Call<'_>) -> Result<usize, Fault> {
     }
 }
 
-/// Argument `i`: which log.
+/// Parses the log type at argument `i`.
 fn kind(call: &Call<'_>, i: usize) -> Result<Kind, Fault> {
     Kind::parse(call.args.at(i)).ok_or(Fault::new(
         "ERR type should be one of the following: slow, large-request, large-reply",
@@ -134,7 +134,6 @@ fn tell(call: &mut Call<'_>, kind: Kind, count: usize) {
     }
 }
 
-/// COMMANDLOG.
 pub(super) const COMMANDLOG: Command = Command {
     name: "commandlog",
     arity: -2,
@@ -202,7 +201,6 @@ pub(super) const COMMANDLOG: Command = Command {
     ..Command::PLAIN
 };
 
-/// SLOWLOG.
 pub(super) const SLOWLOG: Command = Command {
     name: "slowlog",
     arity: -2,

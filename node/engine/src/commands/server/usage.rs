@@ -4,7 +4,7 @@ use almandine_catalog::Fault;
 
 use crate::commands::{Call, Outcome};
 
-/// Members of a large collection that are counted unless the request says how many.
+/// Default number of elements sampled from a large collection.
 const SAMPLES: usize = 5;
 
 pub(super) fn memory_usage(call: &mut Call<'_>) -> Outcome {

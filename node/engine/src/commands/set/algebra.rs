@@ -12,14 +12,15 @@ use almandine_storage::{Db, Kind, Rng, Set, StrRef, Thresholds, Value, ValueRef}
 
 use super::super::{Call, Outcome, element};
 
-/// A union of so few sets asks those already written about each member; one of more sets remembers what was written.
+/// A union of up to this many sets detects duplicates by probing the earlier sets. Larger unions use a temporary hash
+/// set.
 const ASKED_MAX: usize = 4;
 
 const NUMKEYS_NOT_POSITIVE: Fault = Fault::new("ERR numkeys should be greater than 0");
 const TOO_FEW_KEYS: Fault = Fault::new("ERR Number of keys can't be greater than number of args");
 const NEGATIVE_LIMIT: Fault = Fault::new("ERR LIMIT can't be negative");
 
-/// The sets that a command names; none where there is no key.
+/// The input sets; `None` for a missing key.
 type Operands<'a> = Vec<Option<&'a Set>>;
 
 #[derive(Debug, Clone, Copy)]
@@ -65,7 +66,7 @@ pub(super) fn sunioncard(call: &mut Call<'_>) -> Outcome {
     count(call, Operation::Union)
 }
 
-/// How many members the result would have.
+/// Replies with the cardinality of the result.
 fn count(call: &mut Call<'_>, operation: Operation) -> Outcome {
     let count = call
         .args
@@ -89,7 +90,8 @@ fn count(call: &mut Call<'_>, operation: Operation) -> Outcome {
     Ok(())
 }
 
-/// LIMIT among the arguments from `at` on; 0 = none. Whoever would do with an estimate of a union (APPROX) gets its size as well.
+/// Parses the options starting at argument `at` and returns the LIMIT, or 0 for none. APPROX is accepted for unions,
+/// but the count is still exact.
 fn limit(args: Args<'_>, mut at: usize, operation: Operation) -> Result<usize, Fault> {
     let mut limit = 0;
     while at < args.len() {
@@ -110,7 +112,7 @@ fn limit(args: Args<'_>, mut at: usize, operation: Operation) -> Result<usize, F
 }
 
 impl Operation {
-    /// Shows `visit` the members of the result until it has seen enough.
+    /// Visits the members of the result until `visit` returns `false`.
     fn visit(self, sets: Operands<'_>, visit: &mut dyn FnMut(StrRef<'_>) -> bool) {
         match self {
             Operation::Intersection => intersect(sets, visit),
@@ -120,7 +122,7 @@ impl Operation {
     }
 }
 
-/// The reply of a command whose keys are all arguments.
+/// Applies the operation to all key arguments and replies with the result.
 fn answer(call: &mut Call<'_>, operation: Operation) -> Outcome {
     let sets = operands(&mut call.dbs[call.db], call.args.from(1))?;
     let place = call.reply.reserve();
@@ -134,7 +136,7 @@ fn answer(call: &mut Call<'_>, operation: Operation) -> Outcome {
     Ok(())
 }
 
-/// The result goes over whatever the first key holds.
+/// Stores the result in the first key, overwriting its value.
 fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outcome {
     let destination = call.args.at(1);
     let db = &mut call.dbs[call.db];
@@ -153,7 +155,7 @@ fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outc
     if has_times {
         inherit_times(&mut result, operation, &timed, call.thresholds, call.rng);
         if length > 0 {
-            // Elsewhere members whose time is up may be there still, and be taken for some of it.
+            // Propagate the result: a replica may still hold expired members and would compute a different one.
             let mut payload = Vec::new();
             rdb::dump(ValueRef::Set(&result), Compression::None, &mut payload);
             let command = [
@@ -183,8 +185,8 @@ fn store(call: &mut Call<'_>, operation: Operation, event: &'static str) -> Outc
     Ok(())
 }
 
-/// What is stored lives as long as in the first of all sets (a difference), as the shortest life of all (an intersection), or as the
-/// longest that has an end (a union).
+/// Sets each result member's expiry: the first set's for a difference, the earliest for an intersection, and the latest
+/// finite one for a union.
 fn inherit_times(
     result: &mut Set,
     operation: Operation,
@@ -248,7 +250,7 @@ fn evaluate(operation: Operation, sets: Operands<'_>, limits: &Thresholds, rng: 
     result
 }
 
-/// Looks all keys up, so that types are checked and the expired are gone, and then lends all sets at once.
+/// Looks up every key to check its type and expire it if due, then borrows all the sets at once.
 fn operands<'d, 'k>(
     db: &'d mut Db,
     keys: impl Iterator<Item = &'k [u8]> + Clone,
@@ -280,7 +282,8 @@ fn intersect(sets: Operands<'_>, visit: &mut dyn FnMut(StrRef<'_>) -> bool) {
     while common.next().is_some_and(&mut *visit) {}
 }
 
-/// A set, and those whose members it loses; none if it is empty or loses all.
+/// Splits the operands of a difference into the first set and those to subtract. Returns `None` if the result is
+/// trivially empty.
 fn minuend<'a>(sets: &[Option<&'a Set>]) -> Option<(&'a Set, Vec<&'a Set>)> {
     let (first, others) = sets.split_first()?;
     let first = (*first)?;
@@ -289,8 +292,10 @@ fn minuend<'a>(sets: &[Option<&'a Set>]) -> Option<(&'a Set, Vec<&'a Set>)> {
     (!others.iter().any(is_first)).then_some((first, others))
 }
 
-/// Whether to ask all other sets about each member of the first looks like less work than to go through the members of all.
-/// Redis's reckoning, for what is stored keeps the form that the first set needed where its members are gone through.
+/// Returns whether probing the other sets for each member of `first` looks cheaper than iterating over all sets.
+///
+/// Uses Redis's heuristic, because the choice affects the encoding of a stored result: iteration keeps the encoding
+/// that the first set needs.
 fn asks(first: &Set, others: &[&Set]) -> bool {
     let asking = first.len().saturating_mul(others.len() + 1) / 2;
     let all = first.len() + others.iter().map(|set| set.len()).sum::<usize>();
@@ -321,7 +326,7 @@ fn subtract(sets: Operands<'_>, visit: &mut dyn FnMut(StrRef<'_>) -> bool) {
     while rest.next().is_some_and(&mut *visit) {}
 }
 
-/// Each member once.
+/// Visits each member of the union once.
 fn unite(sets: Operands<'_>, visit: &mut dyn FnMut(StrRef<'_>) -> bool) {
     let mut sets: Vec<&Set> = sets.into_iter().flatten().collect();
     sets.sort_by_key(|set| Reverse(set.len()));

@@ -1,4 +1,4 @@
-//! Members of one set: adding, removing, asking.
+//! Commands that add, remove, move and test set members.
 
 use almandine_catalog::events::Class;
 
@@ -73,7 +73,7 @@ pub(super) fn smove(call: &mut Call<'_>) -> Outcome {
         call.changes
             .modified(call.db, destination, Class::SET, "sadd");
     }
-    // Its time comes along, in place of the one that it had there.
+    // The member's TTL moves with it and replaces any TTL in the destination.
     if set.time(member).flatten() != time {
         set.set_time(member, time, call.thresholds, call.rng);
         db.note_times(destination);
@@ -92,7 +92,7 @@ pub(super) fn scard(call: &mut Call<'_>) -> Outcome {
 
 pub(super) fn sismember(call: &mut Call<'_>) -> Outcome {
     call.dbs[call.db].settle_fields(call.args.at(1), call.args.from(2).take(1));
-    // Valkey 9.2: who says XX is told of a missing key.
+    // Valkey 9.2: with XX, a missing key returns -1.
     let tells_missing = match call.args.len() {
         3 => false,
         4 if call.args.is(3, "xx") => true,

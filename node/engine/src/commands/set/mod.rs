@@ -1,7 +1,8 @@
-//! The set commands.
+//! Set commands.
 //!
 //! ```text
-//!   members.rs  one set: adding, removing, asking, SSCAN      times.rs  how long members live
+//!   members.rs  adding, removing and testing members; SSCAN
+//!   ttl.rs      member TTLs
 //!   random.rs   SPOP, SRANDMEMBER
 //!   algebra.rs  intersection, union, difference
 //! ```
@@ -22,7 +23,6 @@ use algebra::{
 use members::{sadd, scard, sismember, smembers, smismember, smove, srem, sscan};
 use random::{spop, srandmember};
 
-/// The entries of this family.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "sadd",

@@ -1,4 +1,4 @@
-//! SPOP and SRANDMEMBER: members by chance.
+//! SPOP and SRANDMEMBER.
 
 use almandine_catalog::Fault;
 use almandine_catalog::events::Class;
@@ -9,7 +9,7 @@ use super::super::random::{Count, repeat};
 use super::super::{Call, Outcome, element};
 use crate::journal::Changes;
 
-/// Members in one SREM of the journal.
+/// Maximum number of members per propagated SREM.
 const JOURNALLED_AT_ONCE: usize = 1024;
 
 pub(super) fn spop(call: &mut Call<'_>) -> Outcome {
@@ -80,7 +80,7 @@ fn spop_many(call: &mut Call<'_>, count: usize) -> Outcome {
     Ok(())
 }
 
-/// What was popped, as SREMs of bounded length.
+/// Propagates popped members as SREM commands of bounded size.
 struct Removals<'a> {
     changes: &'a mut Changes,
     key: &'a [u8],

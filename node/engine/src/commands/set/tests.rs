@@ -1,4 +1,4 @@
-//! What set commands tell the journal, the watchers and the subscribers. Replies are tested by the conversations.
+//! Tests of propagation, notifications and set algebra. Transcript tests cover the replies.
 
 use crate::commands::testing::Bench;
 
@@ -38,7 +38,7 @@ fn changes_are_told_as_redis_tells_them() {
     }
 }
 
-/// As in Redis: where it goes through the members of all sets, it writes the first one down and takes theirs out again.
+/// As in Redis, the iterating algorithm copies the first set and then removes members, so the encoding stays.
 #[test]
 fn a_difference_has_the_form_of_the_way_it_was_made() {
     let mut bench = Bench::new();

@@ -1,4 +1,4 @@
-//! How long the members of a set live.
+//! Commands for the TTLs of set members.
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec};
@@ -31,7 +31,6 @@ const ASK: Command = Command {
     ..CHANGE
 };
 
-/// The entries of these commands.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "saddex",
@@ -106,7 +105,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
     },
 ];
 
-/// 1 = a member was added or removed, or lives for another time; 0 = nothing has changed.
+/// Replies 1 if a member was added or removed or its TTL changed, and 0 otherwise.
 fn saddex(call: &mut Call<'_>) -> Outcome {
     let (args, key) = (call.args, call.args.at(1));
     let options = Options::to_set(call, Members)?;
@@ -134,7 +133,7 @@ fn saddex(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Adds members, and returns how many are new or live for another time.
+/// Adds members and returns how many are new or have a changed TTL.
 fn add<'a>(
     call: &mut Call<'a>,
     life: Option<Life>,
@@ -167,7 +166,7 @@ fn add<'a>(
         .modified_by(changed, call.db, key, Class::SET, "sadd");
     let (mut time, mut number) = (itoa::Buffer::new(), itoa::Buffer::new());
     let number = number.format(members.len()).as_bytes();
-    // Conditions were looked at; servers without times know SADD alone.
+    // Omit the conditions, which were already checked. Prefer SADD, which servers without member TTLs also understand.
     let mut command: Vec<&[u8]> = match life {
         Some(Life::Until(at)) => {
             call.changes.notify(call.db, key, Class::SET, "sexpire");

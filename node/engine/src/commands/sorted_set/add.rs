@@ -1,4 +1,4 @@
-//! Adding members, setting and raising scores.
+//! ZADD and ZINCRBY.
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, Note};
@@ -23,7 +23,7 @@ fn zadd(call: &mut Call<'_>) -> Outcome {
 }
 
 fn zincrby(call: &mut Call<'_>) -> Outcome {
-    // A word of ZADD's in place of the increment is a word, after which an argument is missing.
+    // An increment that spells a ZADD option is parsed as one, which gives a syntax error.
     let (flavour, at) = parse_flavour(call.args)?;
     let flavour = Flavour {
         increments: true,
@@ -70,7 +70,7 @@ fn parse_flavour(args: Args<'_>) -> Result<(Flavour, usize), Fault> {
     Ok((flavour, i))
 }
 
-/// `score member` pairs from argument `at` on. All scores are read before the first one is set.
+/// Adds the `score member` pairs starting at argument `at`. Validates all scores first.
 fn add(call: &mut Call<'_>, flavour: Flavour, at: usize) -> Outcome {
     let args = call.args;
     let pairs = (at..args.len()).step_by(2);
@@ -84,7 +84,7 @@ fn add(call: &mut Call<'_>, flavour: Flavour, at: usize) -> Outcome {
     )
 }
 
-/// Sets the scores of members of the first key, and answers. No score is NaN.
+/// Applies `pairs` to the key at argument 1 and writes the reply. Scores must not be NaN.
 pub(in crate::commands) fn put<'a>(
     call: &mut Call<'a>,
     flavour: Flavour,
@@ -100,7 +100,7 @@ pub(in crate::commands) fn put<'a>(
         return Ok(());
     }
     let zset = call.dbs[call.db].zset_or_create(key)?;
-    // Many pairs make a large set, as Redis sees it, though some may name the same member.
+    // Like Redis, choose the encoding by the number of pairs, even if members repeat.
     zset.expect(pairs.len(), 0, call.thresholds, call.rng);
     let (mut added, mut updated, mut last) = (0, 0, Ok(None));
     for pair in pairs {
@@ -132,7 +132,7 @@ pub(in crate::commands) fn put<'a>(
     Ok(())
 }
 
-/// What became of one pair.
+/// The result of applying one pair.
 struct Applied {
     score: f64,
     is_new: bool,
@@ -140,7 +140,7 @@ struct Applied {
 }
 
 impl Flavour {
-    /// None = the conditions forbid it.
+    /// Applies one pair. Returns `None` if a condition rejects it.
     fn apply(
         self,
         zset: &mut Zset,
@@ -181,7 +181,6 @@ impl Flavour {
     }
 }
 
-/// Adding.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zadd",

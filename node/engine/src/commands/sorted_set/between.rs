@@ -1,4 +1,4 @@
-//! What lies between two bounds: counting and removing it.
+//! Commands that count or remove the members in a range.
 
 use almandine_catalog::{Acl, Flags, Group, KeyFlags, KeySpec};
 
@@ -53,7 +53,6 @@ fn remove(call: &mut Call<'_>, bounds: Bounds<'_>, event: &'static str) -> Outco
     Ok(())
 }
 
-/// Counting and removing.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zcount",

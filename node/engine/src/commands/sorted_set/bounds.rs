@@ -1,4 +1,4 @@
-//! The ends of a range, and the ranks between them.
+//! Parses range bounds and resolves them to ranks.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use almandine_catalog::Fault;
 use almandine_protocol::number;
 use almandine_storage::{StrRef, Zset};
 
-/// The ends of a range.
+/// The lower and upper bounds of a range.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Bounds<'a> {
     Rank(i64, i64),
@@ -14,14 +14,14 @@ pub(super) enum Bounds<'a> {
     Lex(Lex<'a>, Lex<'a>),
 }
 
-/// One end of a range of scores.
+/// An open or closed bound.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Edge<T> {
     at: T,
     is_open: bool,
 }
 
-/// One end of a range of members.
+/// A bound of a lexicographic range.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Lex<'a> {
     Lowest,
@@ -30,7 +30,7 @@ pub(super) enum Lex<'a> {
 }
 
 impl Bounds<'_> {
-    /// The ranks between the ends. Ranks count from the highest when `reverse`; the result never does.
+    /// Returns the ascending ranks within the bounds. With `reverse`, rank bounds count from the highest member.
     pub(super) fn ranks(&self, zset: &Zset, reverse: bool) -> Range<usize> {
         let range = match self {
             Bounds::Rank(start, stop) => {
@@ -69,8 +69,8 @@ impl Bounds<'_> {
 }
 
 impl Lex<'_> {
-    /// Whether this end stands behind `member`; as a lower end an open one does behind its own member, as an upper end a
-    /// closed one does.
+    /// Returns whether this bound sorts after `member`. For an equal member, that holds for an open lower bound and a
+    /// closed upper bound.
     fn is_above(&self, member: StrRef<'_>, is_lower: bool) -> bool {
         let mut digits = itoa::Buffer::new();
         match self {
@@ -89,7 +89,7 @@ pub(super) fn score_edge(text: &[u8]) -> Result<Edge<f64>, Fault> {
         [b'(', text @ ..] => (true, text),
         text => (false, text),
     };
-    // Bounds are read otherwise than scores.
+    // Bounds have different parsing rules from scores.
     let at = number::parse_bound(text).ok_or(Fault::new("ERR min or max is not a float"))?;
     Ok(Edge { at, is_open })
 }

@@ -11,7 +11,6 @@ use super::inputs::{Aggregate, Input};
 use super::range::store;
 use crate::commands::{Call, Command, Outcome, Run};
 
-/// What is computed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Union,
@@ -19,7 +18,7 @@ enum Operation {
     Diff,
 }
 
-/// A request for a combination.
+/// The parsed inputs and options.
 struct Query<'a> {
     inputs: Vec<Input<'a>>,
     aggregate: Aggregate,
@@ -153,7 +152,7 @@ fn parse<'a>(
     Ok(query)
 }
 
-/// `numkeys key ...` from argument `at` on. Their types are checked before the options.
+/// Parses `numkeys key ...` at argument `at`. Type errors take precedence over errors in the options.
 fn inputs<'a>(call: &mut Call<'a>, at: usize) -> Result<Vec<Input<'a>>, Fault> {
     let keys = call.args.from(at + 1).take(key_count(call, at)?);
     keys.map(|key| Input::find(call.db(), key)).collect()
@@ -188,7 +187,7 @@ fn aggregate(args: Args<'_>, i: usize) -> Result<Aggregate, Fault> {
         .ok_or(Fault::SYNTAX)
 }
 
-/// Scores are put together from the smallest input to the largest, as Redis does it: sums of doubles depend on that.
+/// Aggregates from the smallest input to the largest, like Redis, because floating-point sums depend on the order.
 fn combine(db: &mut Db, mut query: Query<'_>, operation: Operation) -> Scores {
     let (mut result, aggregate) = (Scores::new(), query.aggregate);
     if operation != Operation::Diff {
@@ -222,7 +221,6 @@ fn combine(db: &mut Db, mut query: Query<'_>, operation: Operation) -> Scores {
     result
 }
 
-/// Combining.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zdiff",

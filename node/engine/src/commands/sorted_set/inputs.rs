@@ -1,19 +1,19 @@
-//! What is combined: sorted sets, and sets whose members score 1.
+//! Operands of ZUNION, ZINTER and ZDIFF. Members of a plain set have the score 1.
 
 use almandine_catalog::Fault;
 use almandine_storage::{Db, Set, StrRef, ValueRef};
 
-/// How the scores of one member are put together.
+/// How a member's scores from several inputs are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Aggregate {
     Sum,
     Min,
     Max,
-    /// The weights of the inputs that have the member, whatever its scores.
+    /// Sums the weights of the inputs that contain the member, ignoring its scores.
     Count,
 }
 
-/// One of the keys, with its number of members.
+/// An input key with its cardinality and weight.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Input<'a> {
     key: &'a [u8],
@@ -22,7 +22,7 @@ pub(super) struct Input<'a> {
 }
 
 impl Aggregate {
-    /// What a score counts for in an input of this weight; may be no number.
+    /// Returns the weighted score, which may be NaN.
     pub(super) fn weighted(self, score: f64, weight: f64) -> f64 {
         match self {
             Aggregate::Count => weight,
@@ -30,13 +30,13 @@ impl Aggregate {
         }
     }
 
-    /// The same where it stands alone: infinity times zero counts as zero.
+    /// Returns the weighted score, treating infinity times zero as zero.
     pub(super) fn first(self, score: f64, weight: f64) -> f64 {
         let product = self.weighted(score, weight);
         if product.is_nan() { 0.0 } else { product }
     }
 
-    /// Opposite infinities add up to zero; of equal scores, and beside NaN, the first one stays.
+    /// Combines two scores. Opposite infinities sum to zero; MIN and MAX keep `a` on a tie or NaN.
     pub(super) fn of(self, a: f64, b: f64) -> f64 {
         match self {
             Aggregate::Sum | Aggregate::Count => {
@@ -51,7 +51,7 @@ impl Aggregate {
 }
 
 impl<'a> Input<'a> {
-    /// The input of weight 1 behind `key`; a key that is not there has no members.
+    /// Looks up `key` as an input of weight 1. A missing key is empty.
     pub(super) fn find(db: &mut Db, key: &'a [u8]) -> Result<Self, Fault> {
         let size = match db.get(key) {
             None => 0,
@@ -66,7 +66,7 @@ impl<'a> Input<'a> {
         })
     }
 
-    /// All members with their scores.
+    /// Visits all members with their scores.
     pub(super) fn visit(&self, db: &mut Db, with: &mut dyn FnMut(StrRef<'_>, f64)) {
         match db.peek(self.key) {
             Some(ValueRef::Zset(zset)) => {
@@ -77,7 +77,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// The score of one member, if it is one.
+    /// Returns the score of `member`, if present.
     pub(super) fn score(&self, db: &mut Db, member: &[u8]) -> Option<f64> {
         match db.peek(self.key)? {
             ValueRef::Zset(zset) => zset.score(member),

@@ -1,4 +1,4 @@
-//! Members of one sorted set: removing, asking.
+//! ZREM, ZCARD, ZSCAN, and score and rank lookups.
 
 use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
@@ -103,7 +103,7 @@ fn zscan(call: &mut Call<'_>) -> Outcome {
         return Ok(());
     };
     let mut digits = itoa::Buffer::new();
-    // Redis prints the scores of a skiplist otherwise than all others.
+    // Redis formats ZSCAN scores differently for the skiplist encoding.
     let print: fn(&mut Reply<'_>, f64) = match zset {
         Zset::Packed(_) => |reply, score| reply.bulk_double(score),
         Zset::Indexed(_) => |reply, score| reply.bulk_double_in_full(score),
@@ -116,7 +116,6 @@ fn zscan(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Removing and asking.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zcard",

@@ -1,16 +1,16 @@
-//! Sorted sets: members in the order of their scores.
+//! Sorted set commands.
 //!
 //! ```text
-//!   add.rs      ZADD, ZINCRBY
-//!   members.rs  removing members, asking for them, ZSCAN
-//!   pop.rs      taking from either end, at once or when there is something
-//!   random.rs   ZRANDMEMBER
-//!   moving.rs   moving members to another set
-//!   range.rs    ranges by rank, by score, by member: reading and storing
-//!   between.rs  counting and removing them
-//!   bounds.rs     the ends of a range
-//!   combine.rs  unions, intersections, differences
-//!   inputs.rs     their inputs
+//!   add.rs        ZADD, ZINCRBY
+//!   members.rs    ZREM, lookups by member, ZSCAN
+//!   pop.rs        blocking and non-blocking pops
+//!   random.rs     ZRANDMEMBER
+//!   moves.rs      moving members to another sorted set
+//!   range.rs      reading and storing ranges
+//!   range_ops.rs  counting and removing ranges
+//!   bounds.rs     rank, score and lexicographic bounds
+//!   combine.rs    union, intersection, difference
+//!   inputs.rs     operands of those operations
 //! ```
 
 pub(super) mod add;
@@ -28,7 +28,7 @@ use almandine_catalog::events::Class;
 
 use super::Call;
 
-/// Tells of members taken out, and removes the key if they were the last.
+/// Records a removal and deletes the key if the sorted set is now empty.
 fn note_removed(call: &mut Call<'_>, key: &[u8], event: &'static str) {
     call.changes.modified(call.db, key, Class::ZSET, event);
     if call.dbs[call.db].remove_if_empty(key) {

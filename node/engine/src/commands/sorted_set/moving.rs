@@ -10,15 +10,15 @@ use crate::commands::wait::{deadline, pop_count, wait_for};
 use crate::commands::{Call, Command, Outcome, Run};
 use crate::others::wait::Nothing;
 
-/// Which members of the source are meant.
+/// The source members to move.
 enum Choice<'a> {
-    /// The lowest ones, so many.
+    /// Up to this many members with the lowest scores.
     Min(usize),
-    /// The highest ones.
+    /// Up to this many members with the highest scores.
     Max(usize),
-    /// From one score to another, from the lowest on.
+    /// A limited number of members in a score range, lowest first.
     Scores(Bounds<'a>, usize),
-    /// These, if the destination has them (or has not).
+    /// The listed members, optionally only if they exist (XX) or do not exist (NX) in the destination.
     Named {
         members: Vec<&'a [u8]>,
         if_there: Option<bool>,
@@ -98,7 +98,7 @@ fn zmovemember(call: &mut Call<'_>) -> Outcome {
     answer(call, &Choice::Named { members, if_there }).map(drop)
 }
 
-/// MIN or MAX in argument 3.
+/// Parses MIN or MAX at argument 3.
 fn end<'a>(args: Args<'_>, most: usize) -> Result<Choice<'a>, Fault> {
     if args.is(3, "min") {
         Ok(Choice::Min(most))
@@ -109,7 +109,7 @@ fn end<'a>(args: Args<'_>, most: usize) -> Result<Choice<'a>, Fault> {
     }
 }
 
-/// Moves members, and answers with them and their scores; false if there are none.
+/// Moves members and replies with them and their scores. Returns `false` if none were moved.
 fn answer(call: &mut Call<'_>, choice: &Choice<'_>) -> Result<bool, Fault> {
     let (source, target) = (call.args.at(1), call.args.at(2));
     let db = &mut call.dbs[call.db];
@@ -169,7 +169,7 @@ fn answer(call: &mut Call<'_>, choice: &Choice<'_>) -> Result<bool, Fault> {
 }
 
 impl Choice<'_> {
-    /// The members that move, in the order in which they are answered.
+    /// Returns the members to move, in reply order.
     fn members(&self, from: &Zset, to: Option<&Zset>) -> Vec<(Vec<u8>, f64)> {
         let owned = |(member, score): (StrRef<'_>, f64)| (member.to_vec(), score);
         match self {
@@ -218,7 +218,6 @@ const MOVE: Command = Command {
     ..Command::PLAIN
 };
 
-/// Moving members.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "bzmove",

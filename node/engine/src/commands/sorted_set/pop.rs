@@ -1,4 +1,4 @@
-//! Taking members from either end, at once or when there are some.
+//! Blocking and non-blocking pops from a sorted set.
 
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::Version;
@@ -9,7 +9,7 @@ use crate::commands::wait::{PopQuery, deadline, wait_for};
 use crate::commands::{Call, Command, Outcome, Run};
 use crate::others::wait::Nothing;
 
-/// One end of the order.
+/// The end to pop from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
     Min,
@@ -37,7 +37,7 @@ fn pop(call: &mut Call<'_>, end: End) -> Outcome {
         _ => return Err(Fault::SYNTAX),
     };
     let popped = take(call, key, end, most.unwrap_or(1))?;
-    // A count makes RESP3 nest the pairs; a single member stands alone.
+    // RESP3 nests the pairs only if a count was given.
     let is_nested = most.is_some() && call.reply.version() == Version::Resp3;
     call.reply.array(if is_nested {
         popped.len()
@@ -72,7 +72,7 @@ fn bzmpop(call: &mut Call<'_>) -> Outcome {
     wait_for(call, Kind::Zset, keys, deadline, Nothing::Array)
 }
 
-/// False if no key has a member.
+/// Pops from the first non-empty sorted set. Returns `false` if there is none.
 fn pop_from_first(call: &mut Call<'_>, query: PopQuery<End>) -> Result<bool, Fault> {
     let end = query.end;
     for key in query.keys(call.args) {
@@ -128,7 +128,7 @@ fn pop_first(call: &mut Call<'_>, end: End) -> Outcome {
     )
 }
 
-/// Takes up to `most` members from one end, tells everybody, removes the key if they were the last.
+/// Pops up to `max_count` members, records the change and deletes the key if it is now empty.
 fn take(
     call: &mut Call<'_>,
     key: &[u8],
@@ -185,7 +185,6 @@ fn name(end: End) -> &'static [u8] {
     }
 }
 
-/// Taking from either end.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "bzmpop",

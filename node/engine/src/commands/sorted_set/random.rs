@@ -1,4 +1,4 @@
-//! Members drawn at random.
+//! ZRANDMEMBER.
 
 use almandine_catalog::{Acl, Fault, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::{Reply, Version};
@@ -8,7 +8,7 @@ use crate::commands::element::bulk;
 use crate::commands::random::{Count, distinct_ranks, repeat};
 use crate::commands::{Call, Command, Outcome, Run};
 
-/// Most members that ZRANDMEMBER may be asked for with scores: two replies each.
+/// Maximum count with WITHSCORES, where each member takes two reply elements.
 const COUNT_MAX: usize = usize::MAX / 4;
 
 fn zrandmember(call: &mut Call<'_>) -> Outcome {
@@ -27,7 +27,7 @@ fn zrandmember(call: &mut Call<'_>) -> Outcome {
     let (reply, rng) = (&mut call.reply, &mut *call.rng);
     let zset = call.dbs[call.db].zset(args.at(1))?;
     let length = zset.map_or(0, Zset::len);
-    // RESP2 puts the scores among the members.
+    // RESP2 interleaves members and scores in a flat array.
     let width = match with_scores && reply.version() == Version::Resp2 {
         true => 2,
         false => 1,
@@ -75,7 +75,6 @@ fn show(reply: &mut Reply<'_>, member: StrRef<'_>, score: Option<f64>) {
     }
 }
 
-/// Drawing.
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "zrandmember",
     arity: -2,

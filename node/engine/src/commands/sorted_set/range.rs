@@ -1,4 +1,4 @@
-//! Ranges of sorted sets: by rank, by score, by member.
+//! ZRANGE and its variants, which select members by rank, score or lexicographic order.
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Acl, Args, Deprecated, Fault, Flags, Group, KeyFlags, KeySpec, Note};
@@ -10,7 +10,7 @@ use super::bounds::{Bounds, lex_edge, score_edge};
 use crate::commands::element::bulk;
 use crate::commands::{Call, Command, Outcome, Run};
 
-/// What the two ends of a range are.
+/// The type of a range's bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum By {
     Rank,
@@ -18,25 +18,25 @@ enum By {
     Lex,
 }
 
-/// A whole range request.
+/// A parsed range request.
 #[derive(Debug)]
 struct Query<'a> {
     bounds: Bounds<'a>,
     reverse: bool,
     with_scores: bool,
-    /// Valkey 9.2: a missing key is told from an empty range.
+    /// XX (Valkey 9.2): reply with null instead of an empty array for a missing key.
     tells_missing: bool,
     offset: i64,
-    /// Negative = all.
+    /// Maximum number of members; negative means unlimited.
     count: i64,
 }
 
-/// The shapes in which the commands spell a [`Query`].
+/// The argument layout of a range command.
 #[derive(Debug, Clone, Copy)]
 struct Spelling {
-    /// The argument of the first end.
+    /// Argument index of the first bound.
     at: usize,
-    /// None = ZRANGE, which says by options.
+    /// `None` if the BYSCORE and BYLEX options decide, as in ZRANGE.
     by: Option<By>,
     reverse: bool,
     allows_scores: bool,
@@ -170,14 +170,15 @@ fn zrangestore(call: &mut Call<'_>) -> Outcome {
         }
     }
     if query.offset < 0 && call.dbs[call.db].contains(target) {
-        // Nothing is selected. A replica of Valkey would count from the end, and store something.
+        // A negative offset selects nothing here, but a Valkey replica would count from the end and store members.
         call.changes.journal(&[b"DEL", target]);
     }
     store(call, target, stored, "zrangestore", 1);
     Ok(())
 }
 
-/// Writes a result over a key, which counts as so many changes, or removes the key where the result is empty; answers with its size.
+/// Stores the result in `target` and counts `changes` modifications, or deletes `target` if the result is empty.
+/// Replies with the result's size.
 pub(in crate::commands) fn store(
     call: &mut Call<'_>,
     target: &[u8],
@@ -223,7 +224,7 @@ fn parse(args: Args<'_>, spelling: Spelling) -> Result<Query<'_>, Fault> {
         i += 1;
     }
     let by = by.unwrap_or(By::Rank);
-    // Redis takes a count of -1 for no LIMIT.
+    // Redis treats a count of -1 as no LIMIT.
     if limit.is_some_and(|(_, count)| count != -1) && by == By::Rank {
         return Err(Fault::new(
             "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
@@ -234,7 +235,7 @@ fn parse(args: Args<'_>, spelling: Spelling) -> Result<Query<'_>, Fault> {
             "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
         ));
     }
-    // Reversed ranges by score and by member name the higher end first.
+    // Reversed score and lexicographic ranges give the upper bound first.
     let (low, high) = if reverse && by != By::Rank {
         (spelling.at + 1, spelling.at)
     } else {
@@ -257,7 +258,7 @@ fn parse(args: Args<'_>, spelling: Spelling) -> Result<Query<'_>, Fault> {
 }
 
 impl Query<'_> {
-    /// The members in the order asked for, and how many they are.
+    /// Returns the selected members in the requested order, and their number.
     fn select<'z>(&self, zset: &'z Zset) -> (std::iter::Take<Iter<'z>>, usize) {
         let ranks = self.bounds.ranks(zset, self.reverse);
         let skipped = usize::try_from(self.offset)
@@ -274,7 +275,6 @@ impl Query<'_> {
     }
 }
 
-/// Ranges.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "zrange",

@@ -1,4 +1,4 @@
-//! Taking over entries that others have got and not acknowledged.
+//! XCLAIM and XAUTOCLAIM: transfer pending entries to another consumer.
 
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
@@ -10,11 +10,11 @@ use super::effects::{CreatesPending, Deliveries, Reader};
 use super::read::{once_more, see};
 use super::{entries, ids, is_replayed, no_group, seen_ms, with_group};
 
-/// Pending entries that XAUTOCLAIM looks at for each that it may return.
+/// XAUTOCLAIM scans at most COUNT times this many pending entries.
 const LOOKED_AT: usize = 10;
-/// Most entries that XAUTOCLAIM may be asked for, as in Redis.
+/// Maximum COUNT of XAUTOCLAIM, as in Redis.
 const COUNT_MAX: i64 = i64::MAX / 16;
-/// Redis reserves memory for as many IDs, and refuses where there is none.
+/// Above this COUNT, return the error that Redis gives when it cannot preallocate the IDs.
 const RESERVED_MAX: i64 = 1 << 40;
 
 /// `[IDLE ms] [TIME ms] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]`
@@ -81,7 +81,7 @@ fn xclaim(call: &mut Call<'_>) -> Outcome {
         .map_err(|_| Fault::new("ERR Invalid min-idle-time argument for XCLAIM"))?;
     let ids: Vec<Id> = args.from(5).map_while(|id| ids::parse(id).ok()).collect();
     let options = Options::parse(args, 5 + ids.len(), now_ms)?;
-    // Whoever runs it again has another clock.
+    // Do not cap a replayed time, which came from another clock.
     let latest_ms = if is_replayed(call) { i64::MAX } else { now_ms };
     let delivered_ms = options
         .delivered_ms
@@ -116,7 +116,7 @@ fn xclaim(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// How entries are taken over.
+/// The parameters of a claim.
 struct Claim<'a> {
     owner: ConsumerId,
     idle_ms: i64,
@@ -125,13 +125,13 @@ struct Claim<'a> {
     options: &'a Options,
 }
 
-/// What became of an entry that somebody wants.
+/// The result of trying to claim one entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ClaimOutcome {
     Yes,
-    /// It is not pending, or not for long enough.
+    /// The entry is not pending, or has not been idle long enough.
     No,
-    /// It was deleted, and is not pending any more.
+    /// The entry no longer exists and was removed from the pending list.
     Gone,
 }
 
@@ -175,11 +175,11 @@ impl Claim<'_> {
     }
 }
 
-/// What a request took over.
+/// The entries affected by a claim request.
 #[derive(Debug, Default)]
 struct Claimed {
     taken: Vec<Id>,
-    /// Were deleted, and are not pending any more.
+    /// Deleted entries that were removed from the pending list.
     gone: Vec<Id>,
 }
 
@@ -206,7 +206,7 @@ impl Claimed {
         }
     }
 
-    /// Tells replicas and whoever listens. `moved` is where the group has read to, if that changed.
+    /// Propagates the claim and sends notifications. `moved` is the group's new read position, if it changed.
     fn tell(
         &self,
         call: &mut Call<'_>,
@@ -243,7 +243,7 @@ impl Claimed {
     }
 }
 
-/// `[COUNT count] [JUSTID]` from argument 6 on.
+/// Parses `[COUNT count] [JUSTID]` starting at argument 6.
 fn autoclaim_options(args: Args<'_>) -> Result<(usize, bool), Fault> {
     let (mut count, mut ids_only, mut i) = (100, false, 6);
     while i < args.len() {
@@ -325,7 +325,6 @@ fn xautoclaim(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The entries of this family that take over.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "xautoclaim",

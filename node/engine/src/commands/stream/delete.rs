@@ -1,4 +1,4 @@
-//! Deleting entries, with or without what groups wait for.
+//! XDEL, XDELEX and XACKDEL: delete entries and, optionally, consumer groups' references to them.
 
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, events::Class};
 use almandine_storage::Stream;
@@ -31,13 +31,13 @@ fn xdel(call: &mut Call<'_>) -> Outcome {
 #[derive(Debug, Clone, Copy)]
 struct Query {
     references: References,
-    /// The argument of the first ID.
+    /// Argument index of the first ID.
     first: usize,
     count: usize,
 }
 
 impl Query {
-    /// From argument `at` on.
+    /// Parses the arguments starting at `at`.
     fn parse(args: Args<'_>, at: usize) -> Result<Self, Fault> {
         let (mut references, mut found, mut i) = (None, None, at);
         while i < args.len() {
@@ -75,7 +75,7 @@ impl Query {
     }
 }
 
-/// What became of an entry, in the numbers of the reply.
+/// The reply code for one entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DeleteOutcome {
     NotFound = -1,
@@ -115,7 +115,8 @@ fn xackdel(call: &mut Call<'_>) -> Outcome {
     })
 }
 
-/// Answers what becomes of each entry that is named from argument `at` on. `each` says as well whether anything has changed.
+/// Applies `each` to the IDs listed from argument `at` and replies with the outcomes. `each` also returns whether it
+/// changed anything.
 fn run(
     call: &mut Call<'_>,
     at: usize,
@@ -124,7 +125,7 @@ fn run(
     let (args, key) = (call.args, call.args.at(1));
     let stream = call.dbs[call.db].stream_mut(key)?;
     let query = Query::parse(args, at)?;
-    // The group of XACKDEL stands before what is said of the entries.
+    // XACKDEL has a group name at argument 2, and the group must exist.
     let stream = stream.filter(|stream| at == 2 || stream.group(args.at(2)).is_some());
     let Some(stream) = stream else {
         call.reply.array(query.count);
@@ -148,7 +149,6 @@ fn run(
     Ok(())
 }
 
-/// The entries of this family that delete.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "xackdel",

@@ -1,10 +1,11 @@
-//! What replicas and the append-only file are told of groups: not who has asked for what, but what came of it.
+//! Propagates consumer group changes to replicas and the AOF as deterministic commands instead of the original
+//! requests.
 
 use almandine_storage::stream::Id;
 
 use super::super::Call;
 
-/// A consumer of a group of a stream, by their names.
+/// Identifies a consumer by stream key, group name and consumer name.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reader<'a> {
     pub(super) key: &'a [u8],
@@ -12,18 +13,15 @@ pub(super) struct Reader<'a> {
     pub(super) consumer: &'a [u8],
 }
 
-/// How often entries count as delivered afterwards.
+/// How a claim changes the delivery count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Deliveries {
-    /// Once more.
     More,
-    /// As often as before.
     Same,
-    /// So often.
     Are(u64),
 }
 
-/// Whether entries may become pending by it that were not.
+/// Whether a claim may add entries to the pending list (FORCE).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CreatesPending {
     Anew,
@@ -31,7 +29,8 @@ pub(super) enum CreatesPending {
 }
 
 impl Reader<'_> {
-    /// The consumer has got these entries, at `at_ms`. `last_id` is that of the group, if it has moved.
+    /// Propagates the delivery of `ids` at `at_ms` as XCLAIM. `last_id` is the group's new last-delivered ID, if it
+    /// changed.
     pub(super) fn has(
         self,
         call: &mut Call<'_>,
@@ -77,7 +76,7 @@ impl Reader<'_> {
         call.changes.journal(&words);
     }
 
-    /// The consumer is there now, though it has got nothing.
+    /// Propagates the creation of a consumer that received no entries.
     pub(super) fn is_there(self, call: &mut Call<'_>) {
         let Reader {
             key,
@@ -88,7 +87,7 @@ impl Reader<'_> {
             .journal(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer]);
     }
 
-    /// The group has read up to `last_id`.
+    /// Propagates the group's read position.
     pub(super) fn has_read(self, call: &mut Call<'_>, last_id: Id, entries_read: Option<u64>) {
         if !call.changes.is_journalled() {
             return;
@@ -106,7 +105,7 @@ impl Reader<'_> {
         ]);
     }
 
-    /// Nobody waits for these entries, for they were deleted.
+    /// Propagates the removal of deleted entries from the pending list.
     pub(super) fn forgets(self, call: &mut Call<'_>, ids: &[Id]) {
         if ids.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! Entries and IDs as they go over the wire.
+//! Encodes stream entries and IDs as replies.
 
 use almandine_protocol::Reply;
 use almandine_protocol::number::Itoa;
@@ -6,10 +6,10 @@ use almandine_storage::stream::{Entry, Id};
 
 use super::super::element;
 
-/// Digits of two numbers, and a dash.
+/// Two 20-digit numbers and a dash.
 const LONGEST: usize = 41;
 
-/// An ID as a bulk string.
+/// Writes an ID as a bulk string.
 pub(super) fn id(reply: &mut Reply<'_>, id: Id) {
     let (mut text, mut length) = ([0; LONGEST], 0);
     let (mut ms, mut seq) = (Itoa::new(), Itoa::new());
@@ -20,13 +20,13 @@ pub(super) fn id(reply: &mut Reply<'_>, id: Id) {
     reply.bulk(&text[..length]);
 }
 
-/// `[ID, [name, value ...]]`
+/// Writes `[ID, [field, value, ...]]`.
 pub(super) fn entry(reply: &mut Reply<'_>, entry: &Entry<'_>) {
     reply.array(2);
     id_and_fields(reply, entry);
 }
 
-/// An ID, and names with their values.
+/// Writes an entry's ID and field array without the enclosing array header.
 pub(super) fn id_and_fields(reply: &mut Reply<'_>, entry: &Entry<'_>) {
     id(reply, entry.id);
     let fields = entry.fields();

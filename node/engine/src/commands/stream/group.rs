@@ -14,7 +14,7 @@ const NO_KEY: Fault = Fault::new(
      to create an empty stream automatically.",
 );
 
-/// What may stand behind the ID in CREATE and SETID.
+/// The options of CREATE and SETID.
 #[derive(Debug, Default)]
 struct Options {
     makes_stream: bool,
@@ -22,7 +22,7 @@ struct Options {
 }
 
 impl Options {
-    /// From argument 5 on.
+    /// Parses the options starting at argument 5.
     fn parse(args: Args<'_>, may_make_stream: bool) -> Result<Self, Fault> {
         let (mut options, mut i) = (Options::default(), 5);
         while i < args.len() {
@@ -46,7 +46,7 @@ impl Options {
     }
 }
 
-/// An option that is there twice is noticed by the number of arguments, and only where there is a key.
+/// Rejects repeated options by argument count. Callers check this only after the key lookup.
 fn check_length(args: Args<'_>, most: usize) -> Result<(), Fault> {
     match args.len() <= most {
         true => Ok(()),
@@ -54,7 +54,7 @@ fn check_length(args: Args<'_>, most: usize) -> Result<(), Fault> {
     }
 }
 
-/// The ID that `$` or an ID means.
+/// Parses an ID; `$` means the stream's last ID.
 fn last_id(
     text: &[u8],
     stream: Option<&Stream>,
@@ -66,12 +66,12 @@ fn last_id(
     }
 }
 
-/// A group cannot have read more than there was, as in Redis 8.
+/// Caps ENTRIESREAD at the number of entries ever added, as in Redis 8.
 fn possible(entries_read: Option<u64>, stream: Option<&Stream>) -> Option<u64> {
     entries_read.map(|read| read.min(stream.map_or(0, Stream::added)))
 }
 
-/// Tells replicas how many entries count as read, if those that were `given` are too many: older servers take any number.
+/// Propagates the capped ENTRIESREAD if it differs from `given`, because older servers accept any value.
 fn tell_possible(call: &mut Call<'_>, given: Option<u64>, read: Option<u64>) {
     let Some(read) = read.filter(|_| given != read) else {
         return;
@@ -110,7 +110,7 @@ fn create(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The group that arguments 2 and 3 name.
+/// Looks up the group named by arguments 2 and 3.
 fn found<'a>(call: &'a mut Call<'_>) -> Result<&'a mut stream::Group, Fault> {
     let (key, group) = (call.args.at(2), call.args.at(3));
     let stream = call.dbs[call.db].stream_mut(key)?.ok_or(NO_KEY)?;
@@ -141,7 +141,7 @@ fn destroy(call: &mut Call<'_>) -> Outcome {
     let was_there = stream.remove_group(args.at(3));
     if was_there {
         changed(call.changes, call.db, key, "xgroup-destroy");
-        // Whoever waits in it is told that it has gone.
+        // Wake the group's blocked readers so that they get an error.
         call.dbs[call.db].announce_change(key);
     }
     call.reply.length(usize::from(was_there));
@@ -202,7 +202,6 @@ const HELP: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The entry of XGROUP.
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "xgroup",
     arity: -2,

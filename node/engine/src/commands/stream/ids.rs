@@ -1,4 +1,4 @@
-//! IDs as requests give them.
+//! Parsing of stream IDs.
 
 use almandine_catalog::Fault;
 use almandine_protocol::{before_nul, number};
@@ -7,7 +7,7 @@ use almandine_storage::stream::Id;
 pub(super) const INVALID: Fault =
     Fault::new("ERR Invalid stream ID specified as stream command argument");
 
-/// Redis copies an ID into so many bytes.
+/// Maximum length of an ID argument, set by the size of Redis's buffer.
 const LONGEST: usize = 127;
 
 /// The ID of a new entry.
@@ -21,17 +21,17 @@ pub(super) enum NewId {
     Given(Id),
 }
 
-/// `<ms>-<seq>`, or `<ms>` alone, which means its first one.
+/// Parses `<ms>-<seq>`, or `<ms>` with sequence number 0.
 pub(super) fn parse(text: &[u8]) -> Result<Id, Fault> {
     parse_with(text, 0)
 }
 
-/// The same, with `-` and `+` for the least and the greatest.
+/// Like [`parse`], but also accepts `-` and `+` for the minimum and maximum IDs.
 pub(super) fn parse_any(text: &[u8]) -> Result<Id, Fault> {
     parse_end(text, 0)
 }
 
-/// What XADD may say instead of an ID.
+/// Parses the ID argument of XADD.
 pub(super) fn parse_new(text: &[u8]) -> Result<NewId, Fault> {
     match before_nul(text) {
         b"*" => Ok(NewId::Any),
@@ -42,7 +42,7 @@ pub(super) fn parse_new(text: &[u8]) -> Result<NewId, Fault> {
     }
 }
 
-/// Where a range begins: `(` leaves out the ID that follows it.
+/// Parses the start of a range. A leading `(` makes it exclusive.
 pub(super) fn parse_start(text: &[u8]) -> Result<Id, Fault> {
     match text {
         [b'(', id @ ..] if !id.is_empty() => parse(id)?
@@ -52,7 +52,7 @@ pub(super) fn parse_start(text: &[u8]) -> Result<Id, Fault> {
     }
 }
 
-/// Where a range ends.
+/// Parses the end of a range. A leading `(` makes it exclusive.
 pub(super) fn parse_stop(text: &[u8]) -> Result<Id, Fault> {
     match text {
         [b'(', id @ ..] if !id.is_empty() => parse_with(id, u64::MAX)?

@@ -1,4 +1,4 @@
-//! XINFO: streams, groups and consumers for people and monitors.
+//! XINFO: reports on streams, consumer groups and consumers.
 
 use almandine_catalog::index::wrong_subcommand_syntax;
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
@@ -10,10 +10,10 @@ use super::super::help::help;
 use super::super::{Call, Command, Outcome, Run};
 use super::{entries, no_such_group};
 
-/// Entries that FULL shows unless COUNT says more.
+/// Default COUNT for FULL.
 const SHOWN: usize = 10;
 
-/// The pairs of a map that grows.
+/// Writes a map whose size is not known in advance.
 struct InfoFields<'a, 'b> {
     reply: &'a mut Reply<'b>,
     place: Reserved,
@@ -30,7 +30,7 @@ impl<'a, 'b> InfoFields<'a, 'b> {
         }
     }
 
-    /// The reply, where the value of this name is to be written.
+    /// Writes a field name and returns the reply, to which the caller writes the value.
     fn of(&mut self, name: &str) -> &mut Reply<'b> {
         self.reply.bulk(name.as_bytes());
         self.count += 1;
@@ -50,16 +50,16 @@ impl<'a, 'b> InfoFields<'a, 'b> {
     }
 }
 
-/// How much of a stream is shown.
+/// The level of detail in XINFO STREAM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Extent {
     Summary,
-    /// Everything; lists of so many elements at most.
+    /// Full detail, with at most this many elements per list.
     Full(usize),
 }
 
 impl Extent {
-    /// `[FULL [COUNT count]]`; 0 = all.
+    /// Parses `[FULL [COUNT count]]`. A count of 0 means unlimited.
     fn parse(args: Args<'_>) -> Result<Self, Fault> {
         match args.len() {
             3 => Ok(Extent::Summary),
@@ -82,7 +82,7 @@ fn xinfo_stream(call: &mut Call<'_>) -> Outcome {
     let mut facts = InfoFields::begin(&mut call.reply);
     facts.number("length", stream.len());
     facts.number("radix-tree-keys", stream.node_count() as u64);
-    // There is no tree. One with few keys would have a node for each, and its root.
+    // Streams have no radix tree here. Approximate a small one: a node per key plus the root.
     facts.number("radix-tree-nodes", stream.node_count() as u64 + 1);
     facts.id("last-generated-id", stream.last_id());
     facts.id("max-deleted-entry-id", stream.max_deleted_id());
@@ -185,7 +185,7 @@ fn show_consumer(group: &stream::Group, consumer: &Consumer, most: usize, reply:
     facts.end();
 }
 
-/// How far a group has read.
+/// Writes a group's `entries-read` and `lag`.
 fn progress(stream: &Stream, group: &stream::Group, facts: &mut InfoFields<'_, '_>) {
     let read = group.entries_read.map(|read| read as i64);
     for (name, n) in [("entries-read", read), ("lag", stream.lag(group))] {
@@ -249,7 +249,6 @@ const HELP: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The entry of XINFO.
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "xinfo",
     arity: -2,

@@ -1,14 +1,19 @@
-//! The stream commands.
+//! Stream commands.
 //!
 //! ```text
-//!   add.rs      XADD, XSETID, XIDMPRECORD, XCFGSET       ids.rs      how IDs are written in requests
-//!   trim.rs     XTRIM, and the options it shares          entries.rs  entries in replies
-//!   delete.rs   XDEL, XDELEX, XACKDEL                     effects.rs  what replicas are told
-//!   range.rs    XLEN, XRANGE, XREVRANGE
-//!   read.rs     XREAD, XREADGROUP; query.rs their arguments
-//!   group.rs    XGROUP
-//!   pending.rs  XACK, XNACK, XPENDING                     claim.rs    XCLAIM, XAUTOCLAIM
-//!   info.rs     XINFO
+//!   add.rs          XADD, XSETID, XIDMPRECORD, XCFGSET
+//!   trim.rs         XTRIM and the options it shares with XADD
+//!   delete.rs       XDEL, XDELEX, XACKDEL
+//!   range.rs        XLEN, XRANGE, XREVRANGE
+//!   read.rs         XREAD, XREADGROUP
+//!   query.rs        arguments of XREAD and XREADGROUP
+//!   group.rs        XGROUP
+//!   pending.rs      XACK, XNACK, XPENDING
+//!   claim.rs        XCLAIM, XAUTOCLAIM
+//!   info.rs         XINFO
+//!   ids.rs          parsing of stream IDs
+//!   entries.rs      encoding of stream entries in replies
+//!   propagation.rs  propagation of consumer group changes
 //! ```
 
 pub(super) mod add;
@@ -36,12 +41,14 @@ use super::Call;
 use crate::journal::Changes;
 use crate::process::moment;
 
-/// Whether the request was run elsewhere before: time stands still for it, and what could come out otherwise is settled.
+/// Returns whether the request comes from a primary or the AOF. It then has no clock, and its nondeterministic parts
+/// are already resolved.
 fn is_replayed(call: &Call<'_>) -> bool {
     call.now_ms == 0
 }
 
-/// When consumers are seen, Unix time in milliseconds. Replicas note it by their own clock, as in Redis.
+/// Returns the Unix time in milliseconds to record as a consumer's seen time. As in Redis, replicas use their own
+/// clock.
 fn seen_ms(call: &Call<'_>) -> i64 {
     match call.now_ms {
         0 => moment::now_ms(),
@@ -49,13 +56,13 @@ fn seen_ms(call: &Call<'_>) -> i64 {
     }
 }
 
-/// Notes a change that leaves the entries as they are: whoever watches the key is not told, as in Redis.
+/// Records a change that does not affect the entries. As in Redis, it does not invalidate WATCH.
 fn changed(changes: &mut Changes, db: usize, key: &[u8], event: &'static str) {
     changes.notify(db, key, Class::STREAM, event);
     changes.dirty += 1;
 }
 
-/// The stream of the key if it has a group of this name, to be changed.
+/// Looks up the stream for writing, provided that it has the given group.
 fn with_group<'a>(
     call: &'a mut Call<'_>,
     key: &[u8],
@@ -65,7 +72,7 @@ fn with_group<'a>(
     Ok(stream.filter(|stream| stream.group(group).is_some()))
 }
 
-/// `NOGROUP No such key 'k' or consumer group 'g'`, and what follows.
+/// Builds `NOGROUP No such key 'k' or consumer group 'g'`, followed by `rest`.
 fn no_group(key: &[u8], group: &[u8], rest: &str) -> Fault {
     let both = quoted(key, b"' or consumer group '", group);
     Fault::quoting("NOGROUP No such key '", &both, &format!("'{rest}"))
@@ -77,7 +84,7 @@ fn no_such_group(key: &[u8], group: &[u8]) -> Fault {
     Fault::quoting("NOGROUP No such consumer group '", &both, "'")
 }
 
-/// Two words as Redis prints them, each up to a NUL.
+/// Joins two names, truncating each at its first NUL byte as Redis does.
 fn quoted(first: &[u8], between: &[u8], second: &[u8]) -> Vec<u8> {
     [before_nul(first), between, before_nul(second)].concat()
 }

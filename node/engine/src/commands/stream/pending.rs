@@ -1,4 +1,4 @@
-//! Entries that were delivered and not acknowledged: acknowledging, giving back, looking at them.
+//! XACK, XNACK and XPENDING: commands on entries that were delivered but not acknowledged.
 
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec, Note};
 use almandine_protocol::Reply;
@@ -25,14 +25,14 @@ fn xack(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// What XNACK does to the number of deliveries.
+/// How XNACK changes the delivery count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
-    /// It did not count.
+    /// Decrements it, so that the delivery does not count.
     Silent,
-    /// It has failed.
+    /// Leaves it unchanged.
     Fail,
-    /// It will always fail.
+    /// Sets it to the maximum, marking a permanent failure.
     Fatal,
 }
 
@@ -42,7 +42,7 @@ struct Release {
     verdict: Verdict,
     ids: Vec<Id>,
     deliveries: Option<u64>,
-    /// Entries that are not pending become so.
+    /// FORCE: also adds entries that are not pending.
     is_forced: bool,
 }
 
@@ -71,7 +71,7 @@ impl Release {
         Ok(release)
     }
 
-    /// Reads an option; returns the argument behind it.
+    /// Parses the option at argument `i` and returns the index of the next one.
     fn option(&mut self, args: Args<'_>, i: usize) -> Result<usize, Fault> {
         let more = args.len() - 1 - i;
         if args.is(i, "ids") && more > 0 {
@@ -104,7 +104,7 @@ impl Release {
         ))
     }
 
-    /// How often an entry counts as delivered that was so often, or was not pending.
+    /// Returns the new delivery count. `before` is `None` if the entry was not pending.
     fn deliveries(&self, before: Option<u64>) -> u64 {
         match (self.deliveries, self.verdict, before) {
             (Some(deliveries), ..) => deliveries,
@@ -149,7 +149,7 @@ struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// From argument 3 on; none if there is none.
+    /// Parses the filters starting at argument 3. Returns `None` for the summary form.
     fn parse(args: Args<'a>) -> Result<Option<Self>, Fault> {
         if args.len() == 3 {
             return Ok(None);
@@ -193,7 +193,7 @@ fn xpending(call: &mut Call<'_>) -> Outcome {
         return Ok(());
     }
     let pending = group.pending_in(query.start..=query.stop, consumer.flatten());
-    // What was given back waits for ever.
+    // Entries released by XNACK count as idle indefinitely.
     let pending = pending.filter(|(_, pending)| {
         query.idle_ms == 0 || now_ms.saturating_sub(pending.delivered_ms) >= query.idle_ms
     });
@@ -242,7 +242,6 @@ fn summarize(group: &stream::Group, reply: &mut Reply<'_>) {
     reply.fill_array(place, length);
 }
 
-/// The entries of this family that are about pending entries.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "xack",

@@ -3,33 +3,33 @@
 use super::super::wait::after;
 use almandine_catalog::{Args, Fault};
 
-/// Whose arguments are read.
+/// The command being parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Syntax {
     Xread,
     Xreadgroup,
 }
 
-/// See the module.
+/// A parsed XREAD or XREADGROUP request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Query<'a> {
     /// Names of the group and of the consumer.
     pub(super) reader: Option<(&'a [u8], &'a [u8])>,
-    /// Most entries of one stream.
+    /// COUNT: maximum number of entries per stream.
     pub(super) count: usize,
-    /// Most entries of all streams.
+    /// MAXCOUNT: maximum number of entries across all streams.
     pub(super) most: usize,
-    /// Bytes of the reply beyond which no entry is added.
+    /// MAXSIZE: reply size in bytes at which no more entries are added.
     pub(super) bytes: usize,
-    /// BLOCK, and the deadline, Unix time in milliseconds.
+    /// Set if BLOCK was given. The inner value is the deadline in Unix milliseconds, if any.
     pub(super) block: Option<Option<i64>>,
-    /// Entries that others have had for so long are taken over, milliseconds.
+    /// CLAIM: minimum idle time, in milliseconds, for claiming pending entries.
     pub(super) claim_ms: Option<i64>,
-    /// Nobody will acknowledge the entries.
+    /// NOACK: delivered entries are not added to the pending list.
     pub(super) is_noack: bool,
-    /// The argument of the first key.
+    /// Argument index of the first key.
     pub(super) first: usize,
-    /// How many streams.
+    /// Number of streams.
     pub(super) streams: usize,
 }
 
@@ -59,7 +59,7 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// Reads an option; returns the argument behind it.
+    /// Parses the option at argument `i` and returns the index of the next one.
     fn option(
         &mut self,
         args: Args<'a>,
@@ -124,7 +124,7 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    /// The keys, each with its ID.
+    /// Returns each key with its ID argument.
     pub(super) fn each(self, args: Args<'a>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         let keys = args.from(self.first).take(self.streams);
         keys.zip(args.from(self.first + self.streams))

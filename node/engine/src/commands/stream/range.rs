@@ -1,4 +1,4 @@
-//! Entries from one ID to another.
+//! XLEN, XRANGE and XREVRANGE.
 
 use almandine_catalog::{Acl, Args, Fault, Flags, Group, KeyFlags, KeySpec};
 use almandine_protocol::Reply;
@@ -58,7 +58,7 @@ fn write<'a>(reply: &mut Reply<'_>, range: impl Iterator<Item = Entry<'a>>) {
     reply.fill_array(place, length);
 }
 
-/// `[COUNT count]`; below 0 is 0.
+/// Parses `[COUNT count]`. A negative count is treated as 0.
 fn count(args: Args<'_>) -> Result<Option<usize>, Fault> {
     let mut count = None;
     for i in (4..args.len()).step_by(2) {
@@ -70,7 +70,6 @@ fn count(args: Args<'_>) -> Result<Option<usize>, Fault> {
     Ok(count)
 }
 
-/// The entries of this family that show ranges.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "xlen",

@@ -1,4 +1,4 @@
-//! Reading streams from where a client or a group has stopped, and waiting for more.
+//! XREAD and XREADGROUP.
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{Acl, Begin, Fault, Find, Flags, Group, KeyFlags, KeySpec, Note};
@@ -12,10 +12,10 @@ use super::query::{Query, Syntax};
 use super::{entries, ids, no_group, seen_ms};
 use crate::others::wait::{Reading, Wait};
 
-/// Pending entries that are looked at to tell when one can be taken over.
+/// Maximum number of pending entries scanned to find when the next one becomes claimable.
 const LOOKED_AT: usize = 1000;
 
-/// The reply as it grows: streams with what they have for the reader, within its limits.
+/// Builds the reply stream by stream, within the request's limits.
 struct Answer<'a> {
     query: Query<'a>,
     place: Reserved,
@@ -35,13 +35,14 @@ impl<'a> Answer<'a> {
         }
     }
 
-    /// Whether another entry may come: one always may.
+    /// Returns whether another entry may be added. The first entry is always allowed.
     fn has_room(&self, reply: &Reply<'_>) -> bool {
         let is_short = reply.position() - self.start < self.query.bytes;
         self.entries == 0 || (is_short && self.entries < self.query.most)
     }
 
-    /// A stream and its entries, which `write` writes and counts; left out if there is none and nothing must be said of it.
+    /// Writes one stream. `write` writes its entries and returns their number. An empty stream is omitted unless
+    /// `include_empty` is set.
     fn stream(
         &mut self,
         reply: &mut Reply<'_>,
@@ -63,7 +64,7 @@ impl<'a> Answer<'a> {
         self.streams += 1;
     }
 
-    /// Ends the reply; false if there is nothing in it.
+    /// Completes the reply. Returns `false` if it contains no streams.
     fn end(self, reply: &mut Reply<'_>) -> bool {
         if self.streams == 0 {
             return false;
@@ -112,7 +113,7 @@ fn xread(call: &mut Call<'_>) -> Outcome {
     wait(call, query, reading)
 }
 
-/// After which entry of each stream to read. Whoever has waited goes on where he began.
+/// Returns the ID after which to read each stream. A blocked client reuses the IDs that `$` and `+` first resolved to.
 fn places(call: &mut Call<'_>, query: Query<'_>) -> Result<Vec<Id>, Fault> {
     let waiter = call.others.blocked.get(call.session.id());
     let reading = waiter.and_then(|waiter| waiter.waiting.wait.reading.as_ref());
@@ -140,7 +141,7 @@ fn places(call: &mut Call<'_>, query: Query<'_>) -> Result<Vec<Id>, Fault> {
     Ok(places)
 }
 
-/// Waits if the client is ready to, else says that there is nothing.
+/// Blocks the client if BLOCK was given, and otherwise replies with null.
 fn wait(call: &mut Call<'_>, query: Query<'_>, reading: Reading) -> Outcome {
     let Some(deadline_ms) = query.block else {
         call.reply.null_array();
@@ -155,12 +156,12 @@ fn wait(call: &mut Call<'_>, query: Query<'_>, reading: Reading) -> Outcome {
     call.wait(Wait::for_entries(keys, deadline_ms, reading))
 }
 
-/// Where a consumer reads.
+/// The entries that XREADGROUP reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// What nobody in the group has got.
+    /// Entries not yet delivered to the group (`>`).
     New,
-    /// What it has got itself and not acknowledged, after this entry.
+    /// The consumer's own pending entries after this ID.
     Own(Id),
 }
 
@@ -295,7 +296,8 @@ fn read_as(
     Ok(())
 }
 
-/// The consumer, who is seen now, and whether he is new. None if there is no such group.
+/// Updates the consumer's seen time, creating it if needed. Returns its ID and whether it is new, or `None` if the
+/// group is missing.
 pub(super) fn see(
     stream: &mut Stream,
     reader: Reader<'_>,
@@ -309,7 +311,7 @@ pub(super) fn see(
     Some((known, false))
 }
 
-/// Writes what a consumer has got and not acknowledged; returns what of it is still there.
+/// Writes the consumer's pending entries and returns the IDs of those that still exist.
 fn write_own(
     stream: &Stream,
     reader: Reader<'_>,
@@ -343,7 +345,7 @@ fn write_own(
     there
 }
 
-/// Writes entries that were delivered no later than `before_ms`, or were given back; returns them.
+/// Writes the pending entries that were released or last delivered by `before_ms`, and returns their IDs.
 fn write_idle(
     stream: &mut Stream,
     reader: Reader<'_>,
@@ -374,7 +376,7 @@ fn write_idle(
     taken
 }
 
-/// Writes what nobody in the group has got; returns it.
+/// Writes entries not yet delivered to the group and returns their IDs.
 fn write_new(
     stream: &Stream,
     reader: Reader<'_>,
@@ -393,7 +395,7 @@ fn write_new(
         }
         match answer.query.claim_ms {
             None => entries::entry(reply, &entry),
-            // As those that were taken over, but nobody has had it.
+            // Use the format of claimed entries, with zero idle time and deliveries.
             Some(_) => {
                 reply.array(4);
                 entries::id_and_fields(reply, &entry);
@@ -439,7 +441,7 @@ fn deliver_again(
     }
 }
 
-/// A count that XNACK has pinned to the highest stays there.
+/// Increments a delivery count, saturating at the maximum that XNACK FATAL sets.
 pub(super) fn once_more(deliveries: u64) -> u64 {
     match deliveries < i64::MAX as u64 {
         true => deliveries + 1,
@@ -447,7 +449,7 @@ pub(super) fn once_more(deliveries: u64) -> u64 {
     }
 }
 
-/// When an entry of a group can be taken over; none if none is pending.
+/// Returns the earliest time at which an entry can be claimed, or `None` if none is pending.
 fn claimable_at(call: &mut Call<'_>, key: &[u8], group: &[u8], idle_ms: i64) -> Option<i64> {
     let now_ms = call.now_ms;
     let stream = call.dbs[call.db].stream_mut(key).ok()??;
@@ -475,7 +477,6 @@ const fn after_streams(from: i32) -> KeySpec {
     }
 }
 
-/// The entries of this family that read.
 pub(in crate::commands) static COMMANDS: &[Command] = &[
     Command {
         name: "xread",

@@ -1,4 +1,4 @@
-//! What the conversations with other servers cannot see: what is journalled, and time.
+//! Tests of behaviour that transcripts cannot cover: propagation and timing.
 
 use super::super::testing::Bench;
 
@@ -86,7 +86,7 @@ fn replicas_are_told_what_each_consumer_has_got() {
     }
 }
 
-/// What is journalled makes the same stream elsewhere, where time stands still.
+/// Replaying the journal without a clock must produce the same stream.
 #[test]
 fn what_is_journalled_makes_the_same_groups() {
     let mut bench = Bench::new();
@@ -117,7 +117,7 @@ fn what_is_journalled_makes_the_same_groups() {
             let reply = replica.request(&command);
             assert_ne!(reply.first(), Some(&b'-'), "{line}");
         }
-        // Consumers are seen by the clock of each.
+        // Exclude consumer seen times, which depend on each node's clock.
         let shown = |bench: &mut Bench| {
             let pending = bench.run("XPENDING s g - + 100 ");
             let full = bench.run("XRANGE s - +");

@@ -10,43 +10,43 @@ use super::super::{Call, Command, Outcome, Run};
 use super::ids::{self, NewId};
 use super::is_replayed;
 
-/// Most entries that a trim by whole nodes deletes unless LIMIT says more.
+/// Upper bound on the default LIMIT of an approximate trim.
 const LIMIT_MAX: u64 = 1_000_000;
-/// The same where nodes have no limit.
+/// Default LIMIT if `stream-node-max-entries` is 0.
 const LIMIT_UNBOUNDED: u64 = 10_000;
-/// Nodes that a trim by whole nodes deletes.
+/// Default LIMIT of an approximate trim, in stream nodes.
 const NODES: u64 = 100;
 
 const TWO_STRATEGIES: Fault =
     Fault::new("ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
 
-/// What XADD and XTRIM say of the stream beyond its entries.
+/// The options of XADD and XTRIM.
 #[derive(Debug, Default)]
 pub(super) struct Options<'a> {
-    /// The argument of the ID in XADD.
+    /// Argument index of the ID in XADD.
     pub(super) id_at: usize,
     pub(super) id: Option<NewId>,
     pub(super) may_create: bool,
     pub(super) sender: Option<Sender<'a>>,
     pub(super) references: References,
     pub(super) to: Option<Bound>,
-    /// `~`
+    /// Whether `~` was given.
     is_loose: bool,
-    /// The argument of the bound.
+    /// Argument index of the trim threshold.
     bound_at: usize,
-    /// LIMIT and the argument of its number.
+    /// The LIMIT value and its argument index.
     limit: Option<(u64, usize)>,
 }
 
-/// Who has sent an entry, so that it is added once.
+/// The IDMP or IDMPAUTO option, which deduplicates a producer's entries.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sender<'a> {
     pub(super) producer: &'a [u8],
-    /// The name that the producer has given the entry; none = made from what is in it.
+    /// The idempotent ID, or `None` to derive it from the entry's contents.
     pub(super) name: Option<&'a [u8]>,
 }
 
-/// Whose options are read.
+/// The command being parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Syntax {
     Xadd,
@@ -54,7 +54,7 @@ pub(super) enum Syntax {
 }
 
 impl<'a> Options<'a> {
-    /// Options from argument 2 on.
+    /// Parses the options starting at argument 2.
     pub(super) fn parse(args: Args<'a>, of: Syntax, is_replayed: bool) -> Result<Self, Fault> {
         let mut options = Options {
             may_create: true,
@@ -99,7 +99,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// `MAXLEN [=|~] count` or `MINID [=|~] id`; returns the last argument of it.
+    /// Parses `MAXLEN [=|~] count` or `MINID [=|~] id` and returns the index of its last argument.
     fn bound(&mut self, args: Args<'_>, at: usize) -> Result<usize, Fault> {
         if self.to.is_some() {
             return Err(TWO_STRATEGIES);
@@ -140,7 +140,7 @@ impl<'a> Options<'a> {
         Ok(())
     }
 
-    /// What does not go together.
+    /// Rejects invalid combinations of options.
     fn check(&self, of: Syntax, is_replayed: bool) -> Result<(), Fault> {
         if self.limit.is_some_and(|(limit, _)| limit > 0) && self.to.is_none() {
             return Err(Fault::new(
@@ -169,7 +169,7 @@ impl<'a> Options<'a> {
         Ok(())
     }
 
-    /// Trims the stream of the key as was said; returns how many entries were deleted. The key is there.
+    /// Trims the stream at `key` and returns the number of entries deleted.
     pub(super) fn trim(&self, call: &mut Call<'_>, key: &[u8]) -> Result<u64, Fault> {
         let Some(to) = self.to else { return Ok(0) };
         let by_nodes = match call.thresholds.stream_node_max_entries as u64 {
@@ -177,7 +177,7 @@ impl<'a> Options<'a> {
             entries => entries.saturating_mul(NODES).min(LIMIT_MAX),
         };
         let most = match self.limit {
-            // What was run elsewhere says exactly how far.
+            // A replayed trim has an exact threshold, so no limit applies.
             _ if is_replayed(call) || !self.is_loose => None,
             Some((limit, _)) => Some(limit).filter(|limit| *limit > 0),
             None => Some(by_nodes),
@@ -196,8 +196,8 @@ impl<'a> Options<'a> {
         Ok(deleted)
     }
 
-    /// Journals the request in words with which others come to the same stream: how far was trimmed, not how far it might be,
-    /// and `id` for the entry that was added. Does nothing where the request says so itself.
+    /// Propagates a deterministic form of the request, with the exact trim threshold and the generated `id`. Does
+    /// nothing if the request is already deterministic.
     pub(super) fn journal(&self, call: &mut Call<'_>, key: &[u8], id: Option<Id>) {
         let is_settled = match self.id {
             Some(NewId::Given(_)) | None => true,
@@ -222,7 +222,7 @@ impl<'a> Options<'a> {
     fn settle_bound(&self, stream: &Stream, words: &mut Vec<Cow<'_, [u8]>>) {
         words[self.bound_at - 1] = b"=".into();
         words[self.bound_at] = match self.to {
-            // Entries that somebody needs may stand before those that went: only their number tells.
+            // With ACKED, retained entries may precede deleted ones, so only MAXLEN can describe the result.
             Some(Bound::From(_)) if self.references == References::Respect => {
                 words[self.bound_at - 2] = b"MAXLEN".into();
                 stream.len().to_string()
@@ -239,7 +239,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// KEEPREF, DELREF or ACKED.
+/// Parses KEEPREF, DELREF or ACKED.
 pub(super) fn references_at(args: Args<'_>, at: usize) -> Option<References> {
     let words = [
         ("keepref", References::Keep),
@@ -263,7 +263,6 @@ fn xtrim(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The entries of this family that trim.
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
     name: "xtrim",
     arity: -4,

@@ -1,5 +1,4 @@
-//! Writes that depend on the value that is there: the conditions of SET and DELEX, and the digest of DIGEST, by which clients
-//! compare values without sending them.
+//! Value comparisons for SET and DELEX, and DIGEST, which lets clients compare a value without sending it.
 
 use std::mem::discriminant;
 
@@ -13,7 +12,7 @@ use crate::commands::{Call, Outcome};
 /// Hexadecimal digits of a digest.
 const DIGEST_LENGTH: usize = 16;
 
-/// What the value of a key must be.
+/// A condition on a key's current value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Comparison<'a> {
     /// IFEQ
@@ -27,7 +26,7 @@ pub(super) enum Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// The word at argument `i` with the argument behind it; none if it is another word or the last argument.
+    /// Parses the keyword at argument `i` and its operand. Returns `None` for another keyword or a missing operand.
     pub(super) fn parse(args: Args<'a>, i: usize) -> Option<Self> {
         let other = args.get(i + 1)?;
         if args.is(i, "ifeq") {
@@ -43,15 +42,15 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Whether both begin with the same word.
+    /// Returns whether both comparisons use the same keyword.
     pub(super) fn is_like(self, other: Self) -> bool {
         discriminant(&self) == discriminant(&other)
     }
 
-    /// Whether it is true of `value`; a key that does not exist differs from every value.
+    /// Evaluates the condition. A missing key is unequal to every value.
     ///
     /// # Errors
-    /// If the key exists, and what it is compared with cannot be a digest.
+    /// If the key exists and a digest operand has the wrong length.
     pub(super) fn holds(self, value: Option<StrRef<'_>>) -> Result<bool, Fault> {
         let Some(value) = value else {
             return Ok(matches!(
@@ -70,7 +69,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Whether the digest of `bytes` is written like this, in any letter case.
+/// Returns whether `text` is the digest of `bytes`, ignoring case.
 fn has_digest(bytes: &[u8], text: &[u8]) -> Result<bool, Fault> {
     if text.len() != DIGEST_LENGTH {
         return Err(Fault::new("ERR must be exactly 16 hexadecimal characters"));
@@ -94,13 +93,13 @@ pub(super) fn digest(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Redis 8.4: removes a key of any type, or a string of which a condition is true.
+/// Redis 8.4: deletes a key of any type, or a string that meets a condition.
 pub(super) fn delex(call: &mut Call<'_>) -> Outcome {
     let (args, key) = (call.args, call.args.at(1));
     let db = &mut call.dbs[call.db];
     let is_wanted = match args.len() {
         2 => true,
-        // Of a missing key nothing is asked, whatever the condition is.
+        // The condition is not even validated if the key is missing.
         4 => match db.string(key) {
             Ok(None) => false,
             Ok(value) => Comparison::parse(args, 2)
@@ -121,7 +120,7 @@ pub(super) fn delex(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Valkey 9.0: removes a string that has these bytes.
+/// Valkey 9.0: deletes a string if it equals the given value.
 pub(super) fn delifeq(call: &mut Call<'_>) -> Outcome {
     let (key, expected) = (call.args.at(1), call.args.at(2));
     let value = call.dbs[call.db].string(key)?;

@@ -1,4 +1,4 @@
-//! The entries of this family.
+//! Command table entries for strings.
 
 use almandine_catalog::keys::KeyParser;
 use almandine_catalog::{Acl, Begin, Deprecated, Find, Flags, Group, KeyFlags, KeySpec, Note};
@@ -6,7 +6,6 @@ use almandine_catalog::{Acl, Begin, Deprecated, Find, Flags, Group, KeyFlags, Ke
 use super::{condition, increx, lcs, set};
 use crate::commands::{Command, Run};
 
-/// Strings.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "append",

@@ -1,4 +1,4 @@
-//! INCREX (Redis 8.8): adds to a number within bounds and says when the key expires.
+//! INCREX (Redis 8.8): increments a number within bounds and updates its TTL.
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Args, Fault};
@@ -9,19 +9,19 @@ use super::set::{journal, remove};
 use crate::commands::expiry::{self, Form};
 use crate::commands::{Call, Outcome};
 
-/// What the arguments behind the key say.
+/// The options of INCREX.
 struct Request {
     addition: Addition,
-    /// A sum beyond a bound becomes that bound, instead of changing nothing.
+    /// SATURATE: clamp an out-of-range result instead of leaving the value unchanged.
     saturates: bool,
     ttl: Ttl,
-    /// The time to live is only for keys that have none.
+    /// ENX: set the TTL only if the key has none.
     keeps_old_ttl: bool,
-    /// Valkey 9.2: XX = the key must be there, NX = it must not; else nothing changes.
+    /// Valkey 9.2: `true` if the key must exist (XX); `false` if it must not (NX).
     if_there: Option<bool>,
 }
 
-/// What is added, and the least and the greatest sum.
+/// The increment and the bounds of the result.
 enum Addition {
     Int {
         by: i64,
@@ -43,7 +43,7 @@ enum Real {
     Highest,
 }
 
-/// Answers the new value and by how much it differs from the old one.
+/// Replies with the new value and the increment that was actually applied.
 pub(super) fn increx(call: &mut Call<'_>) -> Outcome {
     let request = Request::parse(call.args, call.now_ms)?;
     match request.addition {
@@ -59,7 +59,7 @@ fn add_int(call: &mut Call<'_>, request: &Request, by: i64, low: i64, high: i64)
     let new = sum.clamp(i128::from(low), i128::from(high));
     let is_wanted = request.is_wanted(call);
     let (new, applied) = if is_wanted && (new == sum || request.saturates) {
-        // It lies between two numbers of 64 bits.
+        // Lossless, because the value was clamped to `i64` bounds.
         let new = new as i64;
         let applied = new
             .checked_sub(old)
@@ -114,7 +114,7 @@ fn add_float(
     Ok(())
 }
 
-/// The number that a string is; a missing key is zero.
+/// Reads a key as a float. A missing key is zero.
 fn float_at(db: &mut Db, key: &[u8]) -> Result<LongDouble, Fault> {
     let Some(value) = db.string(key)? else {
         return Ok(LongDouble::ZERO);
@@ -128,13 +128,13 @@ fn float_at(db: &mut Db, key: &[u8]) -> Result<LongDouble, Fault> {
 }
 
 impl Request {
-    /// Whether the key is there, if it must be, or is not.
+    /// Returns whether the NX or XX condition is met.
     fn is_wanted(&self, call: &mut Call<'_>) -> bool {
         let is_there = call.dbs[call.db].contains(call.args.at(1));
         self.if_there.is_none_or(|wanted| wanted == is_there)
     }
 
-    /// Writes the sum, whose `text` is journalled, and tells everybody.
+    /// Stores the result with `write`, applies the TTL, sends notifications and propagates `text` as a SET.
     fn store(
         &self,
         call: &mut Call<'_>,
@@ -169,7 +169,8 @@ impl Request {
         journal(call, key, text, ttl);
     }
 
-    /// Each option may be said once. Increments are read before the options behind them, bounds and times after all.
+    /// Parses the options; each may appear once. Increments are validated immediately, bounds and expiry times at the
+    /// end.
     fn parse(args: Args<'_>, now_ms: i64) -> Result<Self, Fault> {
         let (mut int, mut float, mut low, mut high, mut time) = (None, None, None, None, None);
         let (mut saturates, mut persists, mut keeps_old_ttl) = (false, false, false);
@@ -255,7 +256,7 @@ fn in_order<T: Ord>(low: T, high: T) -> Result<(), Fault> {
     }
 }
 
-/// `what` is named by the error.
+/// Parses an integer. `label` names the argument in the error.
 fn int_of(text: &[u8], what: &str) -> Result<i64, Fault> {
     number::parse_i64(text)
         .ok_or_else(|| Fault::text(format!("ERR {what} is not an integer or out of range")))
@@ -269,7 +270,7 @@ fn increment_of(text: &[u8]) -> Result<LongDouble, Fault> {
 }
 
 impl Real {
-    /// `what` is named by the error.
+    /// Parses a float that may be infinite. `label` names the argument in the error.
     fn parse(text: &[u8], what: &str) -> Result<Self, Fault> {
         if LongDouble::is_infinity(text) {
             return Ok(match text {

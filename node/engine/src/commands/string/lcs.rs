@@ -5,7 +5,7 @@ use almandine_storage::StrRef;
 
 use crate::commands::{Call, Outcome};
 
-/// A run of equal bytes: where it stands in both strings, and how long it is.
+/// A run of matching bytes, with its offset in each string.
 struct Run {
     a: usize,
     b: usize,
@@ -118,7 +118,7 @@ impl Table {
         self.lengths[i * self.width + j]
     }
 
-    /// Equal runs from the end to the beginning.
+    /// Returns the matching runs, from last to first.
     fn runs(&self, a: &[u8], b: &[u8]) -> Vec<Run> {
         let (mut runs, mut i, mut j) = (Vec::<Run>::new(), a.len(), b.len());
         while i > 0 && j > 0 {

@@ -1,4 +1,4 @@
-//! Strings: bytes, and integers and floats in decimal.
+//! String commands, including integer and floating-point counters.
 
 mod condition;
 mod entries;
@@ -16,7 +16,7 @@ use almandine_storage::{Db, StrRef, Ttl, ValueRef};
 pub use self::entries::COMMANDS;
 use super::{Call, Outcome};
 
-/// Values from this length on are shared with those who send or keep them, bytes.
+/// Values of at least this many bytes are shared with connections instead of copied.
 const SHARED_FROM: usize = 64 * 1024;
 
 fn get(call: &mut Call<'_>) -> Outcome {
@@ -29,7 +29,7 @@ fn get(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A long value is not copied into the reply: whoever sends it holds it until it has left.
+/// Replies with a large value without copying it. The connection holds a reference until it has been sent.
 #[cold]
 fn get_long(call: &mut Call<'_>) {
     if let Some(bytes) = call.dbs[call.db].share_string(call.args.at(1)) {
@@ -38,7 +38,7 @@ fn get_long(call: &mut Call<'_>) {
     }
 }
 
-/// Values that are no strings count as missing.
+/// Treats non-string values as missing.
 fn mget(call: &mut Call<'_>) -> Outcome {
     call.reply.array(call.args.len() - 1);
     call.for_keys(1, 1, |call, key, _| match call.dbs[call.db].get(key) {
@@ -100,7 +100,7 @@ fn setrange(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A string of `a + b` bytes must be one that a client could have sent.
+/// Checks that a string of `a + b` bytes is within `proto-max-bulk-len`.
 fn check_length(call: &Call<'_>, a: usize, b: usize) -> Result<(), Fault> {
     let is_fine = a
         .checked_add(b)
@@ -125,7 +125,7 @@ fn getrange(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The range that two indexes name, both included, negative ones from the end.
+/// Resolves an inclusive index range. Negative indexes count from the end.
 fn slice(length: usize, start: i64, end: i64) -> std::ops::Range<usize> {
     let length = length as i64;
     if start < 0 && end < 0 && start > end {
@@ -179,7 +179,7 @@ fn add(call: &mut Call<'_>, increment: i64) -> Outcome {
     Ok(())
 }
 
-/// The integer that a string is; a missing key is zero.
+/// Reads a key as an integer. A missing key is zero.
 fn integer_at(db: &mut Db, key: &[u8]) -> Result<i64, Fault> {
     match db.string(key)? {
         None => Ok(0),
@@ -205,13 +205,13 @@ fn incrbyfloat(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The sum as INCRBYFLOAT computes and prints it.
+/// Adds two numbers and formats the sum as INCRBYFLOAT does.
 fn add_long_doubles(old: &[u8], increment: &[u8]) -> Result<String, Fault> {
     let parse = |text| match LongDouble::is_infinity(text) {
         true => Ok(None),
         false => LongDouble::parse(text).map(Some).ok_or(Fault::NOT_FLOAT),
     };
-    // What is no number is said before what is no finite one.
+    // A parse error takes precedence over an infinite operand.
     match (parse(old)?, parse(increment)?) {
         (Some(old), Some(increment)) => match old.plus(increment) {
             Ok(sum) => Ok(sum.to_string()),

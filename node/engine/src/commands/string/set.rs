@@ -1,4 +1,4 @@
-//! SET and the commands that are short for it.
+//! SET and its variants.
 
 use almandine_catalog::events::Class;
 use almandine_catalog::{Args, Fault};
@@ -9,7 +9,7 @@ use super::condition::Comparison;
 use crate::commands::expiry::{self, Form};
 use crate::commands::{Call, Outcome};
 
-/// When SET writes.
+/// The condition under which SET writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Condition<'a> {
     Always,
@@ -19,7 +19,7 @@ pub(super) enum Condition<'a> {
 }
 
 impl Condition<'_> {
-    /// Whether `comparison` may stand behind it.
+    /// Returns whether `comparison` is compatible with the condition parsed so far.
     fn admits(self, comparison: Comparison<'_>) -> bool {
         match self {
             Condition::Always => true,
@@ -29,7 +29,7 @@ impl Condition<'_> {
     }
 }
 
-/// What follows the value.
+/// The options of SET and MSETEX.
 #[derive(Debug)]
 pub(super) struct Options<'a> {
     pub(super) condition: Condition<'a>,
@@ -38,7 +38,8 @@ pub(super) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// The options from argument `i` on; `command` is named by errors. GET and what compares values are SET's alone.
+    /// Parses the options starting at argument `i`. `command` is used in errors. Only SET accepts GET and value
+    /// comparisons.
     pub(super) fn parse(
         args: Args<'a>,
         mut i: usize,
@@ -48,7 +49,7 @@ impl<'a> Options<'a> {
         let is_set = command == "set";
         let (mut condition, mut get, mut keep, mut time) = (Condition::Always, false, false, None);
         while i < args.len() {
-            // An option may be said twice; only different ones exclude each other.
+            // An option may be repeated; only different options conflict.
             let is_free = |wanted| condition == Condition::Always || condition == wanted;
             if args.is(i, "nx") && is_free(Condition::IfMissing) {
                 condition = Condition::IfMissing;
@@ -114,7 +115,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Outcome {
     }
     if is_allowed {
         store(call, key, value, options.ttl);
-        // Redis before 8.4 does not know the condition, and an absolute time is journalled already.
+        // Propagate without the condition, which Redis before 8.4 rejects. With an expiry, `store` has already done so.
         let is_journalled = matches!(options.ttl, Ttl::At(_));
         if matches!(options.condition, Condition::If(_)) && !is_journalled {
             journal(call, key, value, options.ttl);
@@ -128,8 +129,8 @@ pub(super) fn set(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Writes a string and tells everybody; a relative time is journalled as an absolute one. If that is over the key is removed
-/// instead.
+/// Stores a string and records the change. An expiry is propagated as an absolute time; if it has passed, the key is
+/// deleted instead.
 pub(super) fn store(call: &mut Call<'_>, key: &[u8], value: &[u8], ttl: Ttl) {
     if matches!(ttl, Ttl::At(at) if at <= call.now_ms) {
         remove(call, key);
@@ -152,7 +153,7 @@ pub(super) fn store(call: &mut Call<'_>, key: &[u8], value: &[u8], ttl: Ttl) {
     }
 }
 
-/// Removes a key and tells everybody; says whether it was there.
+/// Deletes a key, recording and propagating the change. Returns whether the key existed.
 pub(super) fn remove(call: &mut Call<'_>, key: &[u8]) -> bool {
     let was_there = call.dbs[call.db].delete(key);
     if was_there {
@@ -162,7 +163,7 @@ pub(super) fn remove(call: &mut Call<'_>, key: &[u8]) -> bool {
     was_there
 }
 
-/// A write in words that every server knows, whatever the request was.
+/// Propagates the write as a plain SET, which older servers also understand.
 pub(super) fn journal(call: &mut Call<'_>, key: &[u8], value: &[u8], ttl: Ttl) {
     match ttl {
         Ttl::At(at) => call.changes.journal(&[
@@ -249,12 +250,12 @@ pub(super) fn getex(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// What GETEX does to the time to live.
+/// How GETEX changes the TTL.
 #[derive(Debug, Clone, Copy)]
 enum TtlChange {
     Keep,
     Persist,
-    /// The time in this argument, which is read only if there is a key.
+    /// The expiry's unit and argument index. It is parsed only if the key exists.
     Time(Form, usize),
 }
 
@@ -317,7 +318,7 @@ fn set_pairs(call: &mut Call<'_>) {
     });
 }
 
-/// Redis 8.4: MSET with the conditions and the time to live of SET, all keys or none.
+/// Redis 8.4: an atomic MSET with SET's NX, XX and TTL options.
 pub(super) fn msetex(call: &mut Call<'_>) -> Outcome {
     let args = call.args;
     let count = args

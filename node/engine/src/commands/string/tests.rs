@@ -1,8 +1,8 @@
-//! What string commands tell the journal, the watchers and the subscribers. Replies are tested by the conversations.
+//! Tests of propagation and notifications for string commands. Transcript tests cover the replies.
 
 use crate::commands::testing::Bench;
 
-/// Commands, one after the other on the same data, and what they tell.
+/// Commands to run in order on one dataset, with their expected side effects.
 const TOLD: &[(&str, &str)] = &[
     ("SET s v", "1 | set s"),
     (
@@ -84,7 +84,7 @@ fn changes_are_told_as_redis_tells_them() {
     }
 }
 
-/// The journal says it in words that older servers know too.
+/// The journal must contain only commands that older servers understand.
 #[test]
 fn changes_of_newer_commands_are_told() {
     let mut bench = Bench::new();
@@ -124,7 +124,7 @@ fn changes_of_newer_commands_are_told() {
     }
 }
 
-/// The sum is journalled, whatever led to it.
+/// The resulting value is propagated, regardless of the options.
 #[test]
 fn sums_within_bounds_are_told() {
     let mut bench = Bench::new();

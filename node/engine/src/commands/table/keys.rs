@@ -1,4 +1,4 @@
-//! Which arguments of requests are keys, by the entries of the table.
+//! Tests of key extraction with the table's key specs.
 
 use almandine_catalog::keys::{Unclear, each};
 use almandine_catalog::{Args, Flags, KeyFlags, KeySpec};

@@ -1,4 +1,4 @@
-//! What changes vector sets. As in Redis, whoever watches the key hears of each of these commands, whether or not it changes anything.
+//! VADD, VREM and VSETATTR. As in Redis, they invalidate WATCH even if they change nothing.
 
 use almandine_catalog::{Args, Fault};
 use almandine_storage::VectorSet;
@@ -6,7 +6,7 @@ use almandine_storage::vector::{LINKS, MATRIX_MAX, Quantization, Shape};
 
 use super::{BAD_VECTOR, Call, Outcome, count, vector, wrong_dimensions, wrong_input};
 
-/// Neighbours that are looked at for a new element, unless EF says how many.
+/// Default EF: the number of candidate neighbours considered for a new element.
 const EFFORT: usize = 200;
 const EFFORT_MAX: usize = 1_000_000;
 const LINKS_DEFAULT: usize = 16;
@@ -14,7 +14,7 @@ const LINKS_DEFAULT: usize = 16;
 const TOO_LARGE: Fault =
     Fault::new("ERR REDUCE from so many dimensions to so many takes too large a matrix");
 
-/// What stands behind the element.
+/// The options of VADD.
 struct Options<'a> {
     quantization: Quantization,
     links: usize,
@@ -33,7 +33,7 @@ impl<'a> Options<'a> {
         while i < args.len() {
             let has_value = i + 1 < args.len();
             if args.is(i, "cas") {
-                // The element is put in at once.
+                // Ignored: insertion is always synchronous.
             } else if args.is(i, "noquant") {
                 options.quantization = Quantization::None;
             } else if args.is(i, "bin") {
@@ -85,14 +85,14 @@ pub(super) fn vadd(call: &mut Call<'_>) -> Outcome {
             quantization: options.quantization,
             links: options.links,
         };
-        // Its number is shown: no more bits than others can read.
+        // The ID is reported to clients, so limit it to 32 bits for compatibility.
         let id = call.rng.bits() >> 32;
         *set = VectorSet::new(shape, reduced.map(|_| vector.len()), id);
     }
     let vector = set.reduce(vector);
     let is_new = set.add(name, &vector, options.effort, call.rng);
     if let Some(attributes) = options.attributes {
-        // A new element keeps empty ones; for another they say that it has none.
+        // Empty attributes are stored for a new element, but clear those of an existing one.
         let is_kept = is_new || !attributes.is_empty();
         set.set_attributes(name, is_kept.then_some(attributes));
     }
@@ -101,7 +101,7 @@ pub(super) fn vadd(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Whether a set can take such an element in.
+/// Checks that the vector and options are compatible with an existing set.
 fn fits(
     set: &VectorSet,
     vector: &[f32],

@@ -1,11 +1,11 @@
-//! The entries of this family.
+//! Command table entries for vector sets.
 
 use almandine_catalog::{Flags, Group, KeyFlags, KeySpec};
 
 use super::{change, read, search};
 use crate::commands::{Command, Run};
 
-/// What all of them share. Redis says of each that it may change its key.
+/// Defaults for all entries. Redis declares the key as read-write even for the read-only commands.
 const VECTOR: Command = Command {
     keys: &[KeySpec::key(
         1,
@@ -16,7 +16,6 @@ const VECTOR: Command = Command {
     ..Command::PLAIN
 };
 
-/// Vector sets.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "vadd",

@@ -1,8 +1,10 @@
-//! Vector sets: elements found by how alike their vectors are.
+//! Vector set commands, for similarity search.
 //!
 //! ```text
-//!   change.rs  VADD, VREM, VSETATTR      search.rs  VSIM, which may take several turns      read.rs  all others
-//!                                        filter/    the expressions of FILTER
+//!   write.rs   VADD, VREM, VSETATTR
+//!   search.rs  VSIM
+//!   filter/    FILTER expressions of VSIM
+//!   read.rs    the other read-only commands
 //! ```
 
 mod change;
@@ -23,7 +25,7 @@ use super::{Call, Outcome};
 
 const BAD_VECTOR: Fault = Fault::new("ERR invalid vector specification");
 
-/// `FP32 blob` or `VALUES count component...` from argument `i` on, and the argument behind it.
+/// Parses `FP32 blob` or `VALUES count component...` at argument `i`. Also returns the index of the next argument.
 fn vector(args: Args<'_>, i: usize) -> Result<(Vec<f32>, usize), Fault> {
     if args.is(i, "fp32") {
         let (floats, rest) = args.get(i + 1).ok_or(BAD_VECTOR)?.as_chunks::<4>();
@@ -49,7 +51,7 @@ fn vector(args: Args<'_>, i: usize) -> Result<(Vec<f32>, usize), Fault> {
     Ok((components.ok_or(BAD_VECTOR)?, end))
 }
 
-/// A number in argument `i`, from 1 to `most`.
+/// Parses argument `i` as an integer in `1..=max`.
 fn count(args: Args<'_>, i: usize, most: usize) -> Option<usize> {
     let count = usize::try_from(number::parse_i64(args.at(i))?).ok()?;
     (1..=most).contains(&count).then_some(count)
@@ -68,7 +70,7 @@ fn wrong_input(given: usize, input: usize) -> Fault {
     ))
 }
 
-/// How alike two vectors are that have this distance: from 0 to 1.
+/// Converts a distance to a similarity between 0 and 1.
 fn likeness(distance: f32) -> f64 {
     1.0 - f64::from(distance) / 2.0
 }

@@ -1,4 +1,4 @@
-//! What tells of vector sets.
+//! Read-only vector set commands other than VSIM.
 
 use almandine_catalog::Fault;
 use almandine_protocol::number;
@@ -37,7 +37,7 @@ pub(super) fn vgetattr(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// How vectors are kept, in Redis's words.
+/// Returns Redis's name for a quantization.
 fn name_of(quantization: Quantization) -> &'static str {
     match quantization {
         Quantization::None => "f32",
@@ -125,7 +125,7 @@ pub(super) fn vlinks(call: &mut Call<'_>) -> Outcome {
         for link in links {
             reply.bulk(link.name);
             if with_scores {
-                // Redis rounds these, and not those of VSIM.
+                // Redis rounds VLINKS scores to `f32`, unlike those of VSIM.
                 reply.double(f64::from(likeness(link.distance) as f32));
             }
         }
@@ -177,13 +177,13 @@ pub(super) fn vrandmember(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// An end of a range of names.
+/// A bound of a lexicographic range.
 enum End<'a> {
     /// `-`
     First,
     /// `+`
     Last,
-    /// A name, and whether it belongs to the range.
+    /// An element name and whether the bound is inclusive.
     At(&'a [u8], bool),
 }
 
@@ -206,7 +206,7 @@ pub(super) fn vrange(call: &mut Call<'_>) -> Outcome {
         5 => {
             let most = number::parse_i64(args.at(4));
             let most = most.ok_or(Fault::new("ERR invalid COUNT value"))?;
-            // A negative one is none.
+            // A negative count means unlimited.
             usize::try_from(most).unwrap_or(usize::MAX)
         }
         _ => return Err(call.command.wrong_arity()),

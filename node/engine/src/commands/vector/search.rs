@@ -1,4 +1,4 @@
-//! VSIM. A search that takes long rests: others are served between its turns, and the handler runs again for each.
+//! VSIM. A long search runs in slices so that other clients are served in between; the handler is rerun for each slice.
 
 use almandine_catalog::{Args, Fault};
 use almandine_protocol::{Reply, Version, number};
@@ -9,29 +9,29 @@ use super::filter::{Filter, Verdict};
 use super::{Call, Outcome, count, likeness, vector, wrong_dimensions, wrong_input};
 use crate::others::wait::Wait;
 
-/// Elements that are returned, unless COUNT says how many.
+/// Default number of results.
 const COUNT: usize = 10;
-/// Elements that are compared at least, unless EF says how many.
+/// Default EF: the minimum number of candidates compared.
 const EFFORT: usize = 100;
 const EFFORT_MAX: usize = 1_000_000;
-/// Elements whose neighbours a filter is asked about for each one that is wanted, unless FILTER-EF says how many.
+/// Default FILTER-EF per requested result: the number of elements whose neighbours are tested against the filter.
 const FILTERED: usize = 100;
-/// Bytes that a search looks at before others get their turn: some milliseconds. Usual ones end before that.
+/// Work budget of the first slice, in bytes examined. It takes a few milliseconds and suffices for typical searches.
 const FIRST_TURN: usize = 32 << 20;
-/// The same when it goes on.
+/// Work budget of each later slice.
 const TURN: usize = 8 << 20;
 
-/// What stands behind the vector.
+/// The options of VSIM.
 struct Options<'a> {
     count: usize,
-    /// The largest distance, halved.
+    /// EPSILON: upper bound on half the distance of a result.
     epsilon: f64,
     effort: usize,
     filter: Option<Filter<'a>>,
     filter_effort: Option<usize>,
     with_scores: bool,
     with_attributes: bool,
-    /// All are compared.
+    /// TRUTH: compare every element instead of using the graph.
     is_exact: bool,
 }
 
@@ -56,7 +56,7 @@ impl<'a> Options<'a> {
             } else if args.is(i, "truth") {
                 options.is_exact = true;
             } else if args.is(i, "nothread") {
-                // No thread is made for a search.
+                // Ignored: searches never use a separate thread.
             } else if has_value {
                 options.parse_value(args, i)?;
                 i += 1;
@@ -68,7 +68,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// An option and its value.
+    /// Parses the option at argument `i` and its value.
     fn parse_value(&mut self, args: Args<'a>, i: usize) -> Result<(), Fault> {
         let value = i + 1;
         if args.is(i, "count") {
@@ -101,7 +101,7 @@ impl<'a> Options<'a> {
         let most = self.effort.max(self.count);
         match self.is_exact {
             true => set.search(vector, self.count, None),
-            // A little more costs little, and finds some that others miss.
+            // A few extra candidates improve recall at little cost.
             false => set.search(vector, most.saturating_add(most / 4), Some(effort)),
         }
     }
@@ -128,7 +128,7 @@ pub(super) fn vsim(call: &mut Call<'_>) -> Outcome {
     let options = Options::parse(args, i)?;
     let turn = if resting.is_some() { TURN } else { FIRST_TURN };
     let mut search = resting.unwrap_or_else(|| options.begin(set, &vector));
-    // Nobody waits in a transaction, nor where the keys of a node are with several threads.
+    // A search cannot be suspended inside a transaction or on a node with several shard threads.
     let may_rest = !call.in_exec && call.services.spread().shards() == 1;
     let mut work = if may_rest { turn } else { usize::MAX };
     let is_over = set.go_on(&mut search, &mut work, |attributes| match &options.filter {
@@ -147,7 +147,7 @@ pub(super) fn vsim(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The vector that a request gives, in the dimensions of the set, and the argument behind it.
+/// Parses the query vector and projects it to the set's dimensions. Also returns the index of the next argument.
 fn wanted(args: Args<'_>, set: &VectorSet) -> Result<(Vec<f32>, usize), Fault> {
     let (mut vector, i) = vector(args, 2)?;
     let dimensions = set.shape().dimensions;

@@ -1,6 +1,6 @@
 use crate::commands::testing::Bench;
 
-/// Puts `count` elements into the set `v`.
+/// Adds `count` elements to the set `v`.
 fn fill(bench: &mut Bench, count: usize) {
     for n in 0..count {
         let reply = bench.run(&format!(
@@ -14,7 +14,7 @@ fn fill(bench: &mut Bench, count: usize) {
 fn what_is_journalled_makes_a_replica_equal() {
     let mut bench = Bench::new();
     assert_eq!(bench.told("VADD v VALUES 2 1 1 a CAS"), "1 | ");
-    // Redis keeps a new vector of an old element to itself.
+    // Unlike in Redis, updating an existing element's vector is propagated.
     assert_eq!(bench.told("VADD v VALUES 2 1 2 a"), "1 | ");
     assert_eq!(bench.told("VSETATTR v a {}"), "1 | ");
     assert_eq!(bench.told("VSETATTR v b {}"), "0 | ");
@@ -27,7 +27,7 @@ fn what_is_journalled_makes_a_replica_equal() {
 fn a_search_that_takes_long_rests() {
     let mut bench = Bench::new();
     fill(&mut bench, 200);
-    // A comparison of long texts for each element.
+    // Make the filter expensive by comparing long strings for each element.
     let text = "x".repeat(1 << 17);
     let line = format!("VSIM v ELE e7 COUNT 1 TRUTH FILTER \"'{text}' == '{text}' and .n == 9\"");
     let (mut turns, mut reply) = (0, String::new());
@@ -37,7 +37,7 @@ fn a_search_that_takes_long_rests() {
         assert_eq!(bench.waiting.is_some(), reply.is_empty());
         turns += 1;
         if turns == 1 {
-            // Others may change the set meanwhile.
+            // The search is suspended, so other clients could modify the set now.
             assert_eq!(bench.others.searches.next(), Some(1));
         }
     }

@@ -1,4 +1,4 @@
-//! HGETEX: values of fields, and another time for them.
+//! HGETEX: reads hash fields and updates their TTL.
 
 use crate::commands::lifetimes::Parts::Fields;
 use crate::commands::lifetimes::expire::{deleted, expiring, lasting};

@@ -1,4 +1,4 @@
-//! How long the fields of a hash live: the entries, and the commands that read or write values as well.
+//! Command table entries for hash field TTLs, and the handlers of HGETEX and HSETEX.
 
 mod getex;
 mod setex;
@@ -35,7 +35,6 @@ const ASK: Command = Command {
     ..Command::PLAIN
 };
 
-/// The entries of this family.
 pub static COMMANDS: &[Command] = &[
     Command {
         name: "hexpire",

@@ -1,4 +1,4 @@
-//! HSETEX: fields with their values, and how long they live.
+//! HSETEX: sets hash fields together with their TTL.
 
 use almandine_catalog::events::Class;
 
@@ -6,7 +6,7 @@ use crate::commands::lifetimes::options::{Life, Options};
 use crate::commands::lifetimes::{Parts::Fields, deleted_parts};
 use crate::commands::{Call, Outcome};
 
-/// 1 = all fields are set, 0 = none, for the conditions forbid it.
+/// Replies 1 if all fields were set, or 0 if a condition failed and none were.
 pub(super) fn hsetex(call: &mut Call<'_>) -> Outcome {
     let (args, key) = (call.args, call.args.at(1));
     let options = Options::to_set(call, Fields)?;
@@ -51,7 +51,7 @@ fn set<'a>(
         .modified_by(count, call.db, key, Class::HASH, "hset");
     call.changes.about(pairs.clone().map(|(field, _)| field));
     if has_passed {
-        // As in Redis they are there for a moment, and gone.
+        // As in Redis, the fields are set and then deleted immediately.
         let fields: Vec<&[u8]> = pairs.map(|(field, _)| field).collect();
         let removed = fields.iter().filter(|field| hash.remove(field)).count();
         deleted_parts(call, Fields, removed, &fields);
@@ -66,7 +66,7 @@ fn set<'a>(
     }
     let (mut time, mut number) = (itoa::Buffer::new(), itoa::Buffer::new());
     let number = number.format(count).as_bytes();
-    // Conditions were looked at; servers without times know HSET alone.
+    // Omit the conditions, which were already checked. Prefer HSET, which servers without field TTLs also understand.
     let mut command: Vec<&[u8]> = match life {
         Some(Life::Until(at)) => {
             let time = time.format(at).as_bytes();

@@ -1,4 +1,4 @@
-//! What these commands tell the journal, the watchers and the subscribers. Replies are tested by the conversations.
+//! Tests of propagation and notifications for hash field TTLs. Transcript tests cover the replies.
 
 use crate::commands::testing::Bench;
 
@@ -70,13 +70,13 @@ fn changes_of_times_are_told_as_redis_tells_them() {
     }
 }
 
-/// Hashes with times, from a look at the one there is.
+/// Counts the hashes with field TTLs by inspecting the test's only key.
 fn counted(bench: &mut Bench) -> usize {
     let hash = bench.dbs[0].hash(b"h").expect("a hash");
     usize::from(hash.is_some_and(|hash| hash.nearest_time().is_some()))
 }
 
-/// A command that asks for a field finds it gone, and who follows the journal has heard of it before.
+/// A command that accesses an expired field deletes it first, so the deletion is propagated before the command.
 #[test]
 fn fields_are_taken_out_before_they_are_counted_up_or_read() {
     let mut bench = Bench::new();
@@ -99,7 +99,7 @@ fn fields_are_taken_out_before_they_are_counted_up_or_read() {
     assert_eq!(given("HSETEX h FNX FIELDS 1 a 1", &[b"a"]), ":1\r\n");
     assert_eq!(given("HGETEX h FIELDS 1 a", &[b"a"]), "*1\r\n$-1\r\n");
     assert_eq!(given("HGETDEL h FIELDS 1 a", &[b"a"]), "*1\r\n$-1\r\n");
-    // As in Redis these do not look at the time.
+    // As in Redis, these commands do not trigger lazy expiry.
     assert_eq!(given("HLEN h", none), ":4\r\n");
     assert_eq!(given("HDEL h a", none), ":1\r\n");
     assert_eq!(given("HSET h a 1", none), ":0\r\n");

@@ -1,8 +1,8 @@
-//! DEBUG DIGEST and DIGEST-VALUE: Redis's fingerprints, so that a data set can be compared with its copy on a server of
-//! another kind.
+//! DEBUG DIGEST and DIGEST-VALUE. They use Redis's algorithm, so a dataset can be compared with its copy on a Redis
+//! server.
 //!
-//! What has an order is mixed in one after the other; of what has none (keys, members, fields) the digests are combined by
-//! exclusive or. The encoding of a value leaves no trace.
+//! Ordered elements are mixed in sequentially. Digests of unordered ones (keys, members, fields) are combined with XOR.
+//! The result does not depend on a value's encoding.
 
 use std::ops::Bound::Unbounded;
 
@@ -14,7 +14,7 @@ use sha1_smol::Sha1;
 
 use crate::commands::{Call, Outcome};
 
-/// 160 bits.
+/// A SHA1-based digest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Digest([u8; 20]);
 
@@ -119,7 +119,7 @@ impl Digest {
             ValueRef::Array(array) => {
                 let mut end = 0;
                 for (place, text) in array.range(0..=LAST) {
-                    // What stands side by side is mixed as in Redis.
+                    // Only gaps add extra input, so contiguous elements give the same digest as in Redis.
                     if place > end {
                         self.mix(&(place - end).to_be_bytes());
                     }
@@ -164,7 +164,7 @@ impl std::fmt::Display for Digest {
     }
 }
 
-/// The numbers of types in Redis.
+/// Returns Redis's numeric code for a type.
 fn type_number(kind: Kind) -> u32 {
     match kind {
         Kind::String => 0,
@@ -175,7 +175,7 @@ fn type_number(kind: Kind) -> u32 {
         Kind::VectorSet => 5,
         Kind::Stream => 6,
         Kind::Array => 7,
-        // Redis has none of these.
+        // This type does not exist in Redis.
         Kind::PathHash => 8,
     }
 }

@@ -1,4 +1,5 @@
-//! How a key or a table is held, for people and for tests of other servers that look for these texts.
+//! DEBUG subcommands that show the internal layout of keys and tables, in the formats that the Redis and Valkey test
+//! suites expect.
 
 use std::fmt::Write;
 use std::mem::size_of;
@@ -12,7 +13,7 @@ use tracing::info;
 use crate::commands::generic::encoding;
 use crate::commands::{Call, Outcome};
 
-/// The first line of a table's statistics; there is never a second table, for none is ever moved.
+/// Header of the table statistics. Tables grow in place, so there is never a second table for rehashing.
 const MAIN_TABLE: &str = "Hash table 0 stats (main hash table):\n";
 
 pub(super) fn object(call: &mut Call<'_>) -> Outcome {
@@ -20,7 +21,7 @@ pub(super) fn object(call: &mut Call<'_>) -> Outcome {
     let db = &mut call.dbs[call.db];
     let idle = db.idle_seconds(key).unwrap_or_default();
     let encoding = encoding(db, key).ok_or(Fault::NO_SUCH_KEY)?;
-    // Nothing is counted: one sample.
+    // Memory usage is not reported here, so one sample is enough.
     let details = db.details(key, 1).ok_or(Fault::NO_SUCH_KEY)?;
     let mut text = format!(
         "Value at:{:#x} refcount:1 encoding:{encoding} serializedlength:{} lru:{} lru_seconds_idle:{idle}",
@@ -47,7 +48,7 @@ pub(super) fn object(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The layout goes into the log, sizes only: user data is never logged.
+/// Logs the layout of a listpack. Only sizes are logged, never user data.
 pub(super) fn listpack(call: &mut Call<'_>) -> Outcome {
     const WRONG: Fault = Fault::new("ERR Not a listpack encoded object.");
     let key = call.args.at(2);
@@ -143,7 +144,7 @@ pub(super) fn htstats(call: &mut Call<'_>) -> Outcome {
     }
     text.push_str("[Expires HT]\n");
     if db.expires() > 0 {
-        // Times to live are marks in the one table, and cost none of their own.
+        // TTLs are stored in the main table, so this table has no buckets.
         let marked = Spread {
             buckets: 0,
             records: db.expires(),
@@ -169,7 +170,7 @@ pub(super) fn htstats_key(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// In Redis's words, of buckets where Redis has chains.
+/// Formats table statistics like Redis, reporting buckets as chains.
 fn describe(spread: &Spread, text: &mut String) {
     text.push_str(MAIN_TABLE);
     let mut line = |name: &str, value: &str| text.push_str(&format!(" {name}: {value}\n"));

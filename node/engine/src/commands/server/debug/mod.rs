@@ -1,11 +1,11 @@
-//! DEBUG: for tests of the server itself; guarded by `enable-debug-command`.
+//! DEBUG: tools for testing the server, guarded by `enable-debug-command`.
 //!
 //! ```text
-//!   inspect.rs   how a key or a table is held
-//!   digest.rs    a fingerprint of values, the same whatever their encoding
-//!   orders.rs    sleep, crash, switch things off, make keys
-//!   reload.rs    everything through a file
-//!   protocol.rs  a sample of every type of reply
+//!   inspect.rs   internal layout of keys and tables
+//!   digest.rs    encoding-independent digests of values
+//!   control.rs   sleeping, crashing, switches and test data
+//!   reload.rs    round trip through an RDB file
+//!   protocol.rs  a sample of each reply type
 //! ```
 
 mod digest;
@@ -24,10 +24,10 @@ use crate::clients::session::Session;
 use crate::commands::help::help;
 use crate::commands::{Call, Command, Handler, Outcome, Run};
 
-/// A subcommand. They are no entries of the command table: COMMAND does not list them, as in Redis.
+/// A DEBUG subcommand. As in Redis, these are not in the command table, so COMMAND does not list them.
 struct Subcommand {
     name: &'static str,
-    /// Numbers of arguments, DEBUG and the name included.
+    /// Allowed argument counts, including DEBUG and the subcommand name.
     arity: RangeInclusive<usize>,
     run: Handler,
     synopsis: &'static str,
@@ -96,7 +96,7 @@ const SUBCOMMANDS: &[Subcommand] = &[
     subcommand("structsize", 2..=2, inspect::structsize, "STRUCTSIZE", &["Sizes of the structures that hold data."]),
 ];
 
-/// What other servers offer and we cannot, and why.
+/// Redis and Valkey subcommands that are not supported, grouped by reason.
 const REFUSED: &[(&str, &[&str])] = &[
     (
         "there is no switch for it",
@@ -121,11 +121,10 @@ const REFUSED: &[(&str, &[&str])] = &[
     ("there are no scripts yet", &["set-disable-deny-scripts"]),
 ];
 
-/// Refuses DEBUG to clients that `enable-debug-command` does not allow it. A check of the dispatcher, so that MULTI does
-/// not queue it either.
+/// Enforces `enable-debug-command`. The dispatcher calls this, so that MULTI cannot queue a forbidden DEBUG either.
 ///
 /// # Errors
-/// The client may not.
+/// If the client may not run DEBUG.
 pub(crate) fn guard(command: &Command, session: &Session, params: &Params) -> Result<(), Fault> {
     if !command.traits.contains(Traits::PROTECTED)
         || params
@@ -168,7 +167,7 @@ fn debug(call: &mut Call<'_>) -> Outcome {
     ))
 }
 
-/// Most bytes of a request that an error repeats.
+/// Maximum number of request bytes echoed in an error.
 const QUOTED_MAX: usize = 128;
 
 fn explain(call: &mut Call<'_>) -> Outcome {
@@ -180,7 +179,6 @@ fn explain(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// DEBUG.
 pub(super) const DEBUG: Command = Command {
     name: "debug",
     arity: -2,

@@ -1,4 +1,4 @@
-//! What DEBUG does to the node: sleep, crash, switch things off, make keys.
+//! DEBUG subcommands that act on the node: sleep, crash, toggle switches and create test keys.
 
 use std::alloc::Layout;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use crate::acl::file;
 use crate::commands::{Call, Outcome, table};
 use crate::journal::Id;
 
-/// The thread of the keyspace sleeps. What is no number is no time, as in Redis.
+/// Puts the shard's thread to sleep. As in Redis, a non-numeric duration counts as zero.
 pub(super) fn sleep(call: &mut Call<'_>) -> Outcome {
     let seconds = number::parse_double(call.args.at(2)).unwrap_or(0.0);
     if let Ok(time) = Duration::try_from_secs_f64(seconds) {
@@ -37,7 +37,7 @@ pub(super) fn pause_cron(call: &mut Call<'_>) -> Outcome {
     switch_off(call, |call| &call.services.switches().cron_is_off, |on| on)
 }
 
-/// Argument 2 is a number; everything else counts as 0, as in Redis.
+/// Sets a switch from argument 2. As in Redis, a non-numeric value counts as 0.
 fn switch_off<'a>(
     call: &mut Call<'a>,
     switch: impl Fn(&Call<'a>) -> &'a AtomicBool,
@@ -121,14 +121,14 @@ pub(super) fn error(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// At the level of warnings, so that a test finds its mark in any log.
+/// Logs at warning level, so that tests can find the marker regardless of verbosity.
 pub(super) fn log(call: &mut Call<'_>) -> Outcome {
     warn!("DEBUG LOG: {}", String::from_utf8_lossy(call.args.at(2)));
     call.reply.ok();
     Ok(())
 }
 
-/// The command goes to the journal as if it had been executed.
+/// Writes a command to the journal without executing it.
 pub(super) fn replicate(call: &mut Call<'_>) -> Outcome {
     let command: Vec<&[u8]> = call.args.from(2).collect();
     call.changes.journal(&command);
@@ -142,7 +142,7 @@ pub(super) fn change_replication_id(call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Keys that are there stay as they are. Nothing is journalled.
+/// Creates test keys, skipping those that exist. Nothing is journalled.
 pub(super) fn populate(call: &mut Call<'_>) -> Outcome {
     let positive = |i: usize| {
         let count = call.args.integer(i).ok();
@@ -192,7 +192,7 @@ pub(super) fn segfault(call: &mut Call<'_>) -> Outcome {
         almandine_catalog::VERSION,
         libc::SIGSEGV
     );
-    // SAFETY: the default action of the signal needs nothing; the process ends within `raise`.
+    // SAFETY: restoring the default signal action has no preconditions, and the process terminates inside `raise`.
     unsafe {
         libc::signal(libc::SIGSEGV, libc::SIG_DFL);
         libc::raise(libc::SIGSEGV);

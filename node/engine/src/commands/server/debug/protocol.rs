@@ -1,4 +1,4 @@
-//! DEBUG PROTOCOL: the same samples as Redis's, for tests of clients.
+//! DEBUG PROTOCOL: Redis's sample replies, for testing client libraries.
 
 use almandine_catalog::Fault;
 use almandine_protocol::Version;
@@ -45,7 +45,7 @@ pub(super) fn protocol(call: &mut Call<'_>) -> Outcome {
             if reply.version() == Version::Resp2 {
                 return Err(Fault::new("ERR RESP2 is not supported by this command"));
             }
-            // A push answers nothing: who waits for a reply gets one.
+            // A push is not a reply, so the client needs a regular reply as well.
             reply.bulk(b"Some real reply following the push reply");
             reply.push(2);
             reply.bulk(b"server-cpu-usage");

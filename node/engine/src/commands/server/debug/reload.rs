@@ -1,4 +1,4 @@
-//! DEBUG RELOAD: everything goes through a file. The keyspace stands still meanwhile.
+//! DEBUG RELOAD: saves the dataset to an RDB file and loads it again, blocking the shard throughout.
 
 use std::io::{self, BufWriter, Read, Seek};
 use std::path::Path;
@@ -87,7 +87,7 @@ fn save(call: &Call<'_>) -> io::Result<()> {
     RealDisk.rename(temporary, name)
 }
 
-/// Nothing goes before the whole file is known to be readable.
+/// Loads the RDB file. Validates all of it before deleting any keys.
 fn load(call: &mut Call<'_>, flushes: bool, replaces: bool) -> Result<(), String> {
     let file = RealDisk.read(Path::new(&call.params.dbfilename));
     let file = file.map_err(|error| error.to_string())?;
@@ -113,7 +113,7 @@ fn load(call: &mut Call<'_>, flushes: bool, replaces: bool) -> Result<(), String
     Ok(())
 }
 
-/// Hands all pieces of the file out, and then the file back.
+/// Calls `each` for every item in the RDB file and returns the underlying reader.
 fn read<R: Read>(
     call: &mut Call<'_>,
     file: R,

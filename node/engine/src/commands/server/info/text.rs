@@ -1,15 +1,14 @@
-//! The form of INFO: titles, `name:value` lines that end with CRLF, a blank line between sections.
+//! The INFO text format: titles, CRLF-terminated `name:value` lines, and a blank line between sections.
 
 use std::fmt::Write;
 
 use crate::report::fields::{Fields, Value};
 
-/// See the module.
+/// Builds the text of an INFO reply.
 #[derive(Debug, Default)]
 pub(crate) struct Text(String);
 
 impl Text {
-    /// A section begins.
     pub(crate) fn begin(&mut self, title: &str) {
         if !self.0.is_empty() {
             self.0.push_str("\r\n");
@@ -17,7 +16,6 @@ impl Text {
         write!(self.0, "# {title}\r\n").expect("a string grows");
     }
 
-    /// The answer.
     pub(crate) fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }

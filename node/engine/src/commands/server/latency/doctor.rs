@@ -1,4 +1,4 @@
-//! LATENCY DOCTOR, in Redis's words.
+//! LATENCY DOCTOR, using Redis's texts.
 
 use std::fmt::Write;
 
@@ -13,7 +13,7 @@ const HEALTHY: &str = "Dave, no latency spike was observed during the lifetime o
 const SPIKES: &str = "Dave, I have observed latency spikes in this Redis instance. You don't mind talking about it, do you Dave?\n\n";
 const ADVICE: &str = "\nI have a few advices for you:\n\n";
 
-/// What may be advised, in the order of the report. Redis knows more: of forks and disks, which this process does not use.
+/// The possible recommendations, in report order. Redis's advice on fork and disk events does not apply here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Advice {
     EnableSlowlog,
@@ -25,7 +25,6 @@ enum Advice {
     MassEviction,
 }
 
-/// The report.
 pub(super) fn report(monitor: &LatencyMonitor, params: &Params, now_s: i64) -> String {
     if monitor.events().len() == 0 {
         let is_disabled = monitor.threshold_ms == 0;

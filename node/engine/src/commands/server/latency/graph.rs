@@ -1,23 +1,22 @@
-//! LATENCY GRAPH: the samples of an event as columns of characters, the age of each below it.
+//! LATENCY GRAPH: an ASCII bar chart of an event's samples, labelled with their ages.
 
 use crate::stats::latency::Series;
 
-/// Columns of the graph; what does not fit stands in a further one below.
+/// Width of the graph. Additional samples wrap to another graph below.
 const COLUMNS: usize = 80;
 /// Rows of the graph.
 const ROWS: usize = 4;
-/// The fill of a row, lowest first: three steps of height.
+/// Characters for the top of a bar, from lowest to highest within a row.
 const FILLS: &[u8] = b"_o#";
-/// What stands below the top of a column.
+/// Character for the rest of a bar.
 const STEM: u8 = b'|';
 
-/// A column.
 struct Column {
     value: u64,
     age: String,
 }
 
-/// The graph of `series` as text.
+/// Renders `series` as text.
 pub(super) fn draw(event: &str, series: &Series, now_s: i64) -> String {
     let columns: Vec<Column> = series
         .samples()
@@ -40,7 +39,7 @@ pub(super) fn draw(event: &str, series: &Series, now_s: i64) -> String {
     text
 }
 
-/// In the largest unit of which there is one.
+/// Formats an age in the largest unit that fits.
 fn age(seconds: i64) -> String {
     match seconds {
         ..60 => format!("{seconds}s"),
@@ -50,7 +49,7 @@ fn age(seconds: i64) -> String {
     }
 }
 
-/// Rows from the top, an empty one, and the ages from top to bottom.
+/// Renders the bars, a blank line, and the ages written vertically.
 fn render(columns: &[Column], low: u64, high: u64) -> String {
     let mut text = String::new();
     let mut row = |cell: &dyn Fn(&Column) -> u8| {
@@ -73,7 +72,7 @@ fn render(columns: &[Column], low: u64, high: u64) -> String {
     text
 }
 
-/// The height of a value, from 0 for the lowest.
+/// Scales a value to a bar height, where `low` is 0.
 fn step(value: u64, low: u64, high: u64) -> usize {
     let steps = ROWS * FILLS.len();
     let range = (high - low).max(1);

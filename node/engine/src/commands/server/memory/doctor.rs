@@ -1,12 +1,12 @@
-//! MEMORY DOCTOR, in Redis's words.
+//! MEMORY DOCTOR, using Redis's texts.
 
 use crate::report::memory::Memory;
 
-/// Below this nothing can be said, bytes.
+/// Minimum memory usage, in bytes, for a meaningful report.
 const LITTLE: u64 = 5 << 20;
-/// Waste below this is no illness, bytes.
+/// Fragmentation up to this many bytes is not reported.
 const NEGLIGIBLE: i64 = 10 << 20;
-/// Buffers of a client, on average, bytes.
+/// Average client buffer size, in bytes, above which an issue is reported.
 const BIG_BUFFERS: u64 = 200 << 10;
 
 const EMPTY: &str = "Hi Sam, this instance is empty or is using very little memory, my issues detector can't be used in these conditions. Please, leave for your mission on Earth and fill it with some data. The new Sam and I will be back to our programming as soon as I finished rebooting.\n";
@@ -16,7 +16,7 @@ const PEAK: &str = " * Peak memory: In the past this instance used more than 150
 const BUFFERS: &str = " * Big client buffers: The clients output buffers in this instance are greater than 200K per client (on average). This may result from different causes, like Pub/Sub clients subscribed to channels bot not receiving data fast enough, so that data piles on the Redis instance output buffer, or clients sending commands with large replies or very large sequences of commands in the same pipeline. Please use the CLIENT LIST command in order to investigate the issue if it causes problems in your instance, or to understand better why certain clients are using a big amount of memory.\n\n";
 const GOODBYE: &str = "I'm here to keep you safe, Sam. I want to help you.\n";
 
-/// The report. Redis knows more illnesses: of allocators that tell what they hold, of replicas, of scripts.
+/// Builds the report. Omits Redis's checks of allocator internals, replica buffers and scripts.
 pub(super) fn report(memory: &Memory, allocator: &str) -> String {
     if memory.used < LITTLE {
         return EMPTY.into();
@@ -68,7 +68,7 @@ mod tests {
         let fragmented = report(&memory(100, 100, 141), "mimalloc");
         assert_eq!(fragmented, [ILL, &high_rss("mimalloc"), GOODBYE].concat());
         assert!(fragmented.contains("allocator is \"mimalloc\"."));
-        // A ratio is nothing where little is wasted.
+        // A high ratio is ignored if few bytes are wasted.
         assert_eq!(report(&memory(10, 10, 20), "x"), HEALTHY);
         let buffered = Memory {
             clients: 400 << 10,

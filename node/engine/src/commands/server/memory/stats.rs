@@ -1,4 +1,4 @@
-//! MEMORY STATS: where the memory goes, as a map.
+//! MEMORY STATS: a breakdown of memory usage.
 
 use crate::commands::Call;
 use crate::report::memory::Memory;
@@ -29,7 +29,7 @@ pub(super) fn reply(memory: &Memory, call: &mut Call<'_>) {
         reply.map(2);
         reply.bulk(b"overhead.hashtable.main");
         reply.integer(*bytes as i64);
-        // The time to live stands beside the value; there is no second table.
+        // TTLs are stored with the values; there is no separate table.
         reply.bulk(b"overhead.hashtable.expires");
         reply.integer(0);
     }
@@ -63,7 +63,7 @@ pub(super) fn reply(memory: &Memory, call: &mut Call<'_>) {
     call.reply.fill_map(place, count);
 }
 
-/// The fields of a map while it is written.
+/// Writes and counts the fields of a map reply.
 struct Fields<'a, 'b> {
     call: &'a mut Call<'b>,
     count: usize,

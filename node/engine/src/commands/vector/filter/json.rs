@@ -1,5 +1,4 @@
-//! The fields of attributes: as much of JSON as expressions can use, and as forgiving as Redis. Nothing is copied but strings with
-//! escapes.
+//! A minimal JSON reader for attributes, as lenient as Redis's. Only strings with escapes are copied.
 
 use std::collections::HashMap;
 
@@ -7,7 +6,7 @@ use super::NUMBER_MAX;
 use super::tokens::is_blank;
 use super::value::Value;
 
-/// Lists within lists.
+/// Maximum nesting depth of arrays.
 const DEPTH_MAX: usize = 128;
 
 struct Reader<'a> {
@@ -15,7 +14,7 @@ struct Reader<'a> {
     at: usize,
 }
 
-/// Notes where the values of the fields begin that are asked for, as far as the text is an object.
+/// Stores the offset of each requested field's value. Stops at the first syntax error.
 pub(super) fn find(text: &[u8], fields: &HashMap<&[u8], usize>, places: &mut [Option<usize>]) {
     let (mut reader, mut missing) = (Reader { text, at: 0 }, places.len());
     reader.skip_blanks();
@@ -34,7 +33,7 @@ pub(super) fn find(text: &[u8], fields: &HashMap<&[u8], usize>, places: &mut [Op
             return;
         }
         reader.skip_blanks();
-        // A field without a name cannot be asked for.
+        // A field with an empty name cannot be selected.
         if let Some(number) = fields.get(name).filter(|_| !name.is_empty())
             && places[*number].is_none()
         {
@@ -51,12 +50,12 @@ pub(super) fn find(text: &[u8], fields: &HashMap<&[u8], usize>, places: &mut [Op
     }
 }
 
-/// The value that a text begins with; none if it is an object or no value.
+/// Parses the value at the start of `text`. Returns `None` for an object or invalid JSON.
 pub(super) fn value(text: &[u8]) -> Option<Value<'_>> {
     Reader { text, at: 0 }.value(0)
 }
 
-/// The items of a list that [`value`] has read.
+/// Iterates over an array that [`value`] has validated.
 pub(super) fn items(list: &[u8]) -> impl Iterator<Item = Value<'_>> {
     let mut reader = Reader { text: list, at: 1 };
     std::iter::from_fn(move || {
@@ -89,7 +88,7 @@ impl<'a> Reader<'a> {
         self.take_while(usize::MAX, is_blank);
     }
 
-    /// From quote to quote; says whether there are escapes.
+    /// Skips a quoted string and returns whether it contains escapes.
     fn skip_string(&mut self) -> Option<bool> {
         let mut has_escapes = false;
         if !self.take(b'"') {
@@ -109,7 +108,7 @@ impl<'a> Reader<'a> {
         Some(has_escapes)
     }
 
-    /// Over a value without a look at more than where it ends.
+    /// Skips a value without validating its contents.
     fn skip_value(&mut self) -> Option<()> {
         match self.next()? {
             b'"' => self.skip_string().map(drop),
@@ -175,7 +174,7 @@ impl<'a> Reader<'a> {
                     b'n' => b'\n',
                     b'r' => b'\r',
                     b't' => b'\t',
-                    // Others stand for themselves, those with a number too.
+                    // Any other escaped character is literal; `\u` sequences are not decoded.
                     other => *other,
                 },
                 byte => *byte,
@@ -190,14 +189,14 @@ impl<'a> Reader<'a> {
         number.map(Value::Number)
     }
 
-    /// Nothing but the end of a value may follow.
+    /// Parses a keyword, which must be followed by a delimiter or the end of the input.
     fn literal(&mut self, word: &[u8], value: Value<'a>) -> Option<Value<'a>> {
         self.word(word)?;
         let ends = |byte| is_blank(byte) || b",]}".contains(&byte);
         self.next().is_none_or(ends).then_some(value)
     }
 
-    /// All items must be values.
+    /// Parses an array and validates every item.
     fn list(&mut self, depth: usize) -> Option<Value<'a>> {
         let start = self.at;
         self.at += 1;

@@ -1,11 +1,14 @@
-//! The expressions of FILTER: `.year > 1980 and "action" in .genres`, asked of the attributes of an element.
+//! FILTER expressions such as `.year > 1980 and "action" in .genres`, evaluated against an element's JSON attributes.
 //!
 //! ```text
-//!   tokens.rs  text ─▶ operands and operators      mod.rs  ─▶ steps in the order in which they run
-//!   json.rs    the fields that the steps name      value.rs   what operators do with values
+//!   tokens.rs  the lexer
+//!   mod.rs     compilation to postfix form, and evaluation
+//!   json.rs    extraction of the referenced fields
+//!   value.rs   values and operators
 //! ```
-//! What is an error, and where, is what Redis says; so are the oddities: an expression that names a field which is not there accepts
-//! nothing, whatever else it says.
+//!
+//! Syntax errors, their positions and quirks match Redis. For example, a reference to a missing field rejects the
+//! element regardless of the rest of the expression.
 
 mod json;
 #[cfg(test)]
@@ -21,40 +24,39 @@ use almandine_catalog::Fault;
 use self::tokens::{Operator, Token, Tokens};
 use self::value::Value;
 
-/// Digits of a number, at most.
+/// Maximum length of a number, in characters.
 const NUMBER_MAX: usize = 255;
-/// Bytes and items that an expression may compare for one element. It accepts none that takes more.
+/// Maximum number of bytes and list items compared per element. An element that needs more is rejected.
 const COMPARED_MAX: usize = 64 << 20;
-/// What a byte of attributes costs, and a step, where a byte that is only compared costs 1.
+/// Costs of parsing an attribute byte and of running a step, relative to comparing one byte.
 const BYTE: usize = 8;
 const STEP: usize = 64;
 
-/// See the module.
+/// A compiled FILTER expression.
 #[derive(Debug)]
 pub(super) struct Filter<'f> {
     steps: Vec<Step<'f>>,
-    /// The fields that are asked for, by their names.
+    /// Maps each referenced field name to its index.
     fields: HashMap<&'f [u8], usize>,
 }
 
 #[derive(Debug)]
 enum Step<'f> {
     Push(Value<'f>),
-    /// The value of a field, by its number.
+    /// Pushes the value of the field with this index.
     Field(usize),
     Apply(Operator),
 }
 
-/// What an expression says of an element.
+/// The result of evaluating a filter for one element.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Verdict {
-    /// Whether it is accepted.
     pub(super) accepted: bool,
-    /// What that took, in bytes that could have been compared meanwhile.
+    /// The cost of the evaluation, in byte comparisons.
     pub(super) work: usize,
 }
 
-/// Steps that wait for their operands, and what the steps before leave.
+/// Shunting-yard state: the operator stack and the depth of the value stack so far.
 struct Compiler<'f> {
     filter: Filter<'f>,
     waiting: Vec<Operator>,
@@ -62,8 +64,10 @@ struct Compiler<'f> {
 }
 
 impl<'f> Filter<'f> {
+    /// Compiles an expression.
+    ///
     /// # Errors
-    /// Where the text is no expression, in Redis's words.
+    /// Returns Redis's syntax error if the text is invalid.
     pub(super) fn parse(text: &'f [u8]) -> Result<Self, Fault> {
         compile(text).map_err(|at| {
             let near = text.get(at).map_or(text, |_| &text[at..]);
@@ -71,7 +75,7 @@ impl<'f> Filter<'f> {
         })
     }
 
-    /// Whether an element with these attributes is accepted.
+    /// Evaluates the filter against an element's attributes.
     pub(super) fn judge(&self, attributes: &[u8]) -> Verdict {
         let mut compared = 0;
         let result = self.result(attributes, &mut compared);
@@ -81,7 +85,7 @@ impl<'f> Filter<'f> {
         }
     }
 
-    /// None if a field is not there, or it takes too long.
+    /// Runs the steps. Returns `None` if a field is missing or the work limit is exceeded.
     fn result(&self, attributes: &[u8], compared: &mut usize) -> Option<Value<'_>> {
         let mut places = vec![None; self.fields.len()];
         json::find(attributes, &self.fields, &mut places);
@@ -111,7 +115,7 @@ impl<'f> Filter<'f> {
     }
 }
 
-/// The error is the place where the text is wrong.
+/// Compiles `text`, or returns the offset of the syntax error.
 fn compile(text: &[u8]) -> Result<Filter<'_>, usize> {
     let filter = Filter {
         steps: Vec::new(),
@@ -135,7 +139,7 @@ fn compile(text: &[u8]) -> Result<Filter<'_>, usize> {
 }
 
 impl<'f> Compiler<'f> {
-    /// None where no expression can go on so.
+    /// Consumes a token. Returns `None` on a syntax error.
     fn take(&mut self, token: Token<'f>) -> Option<()> {
         match token {
             Token::Value(value) => self.push(Step::Push(value)),
@@ -179,5 +183,4 @@ impl<'f> Compiler<'f> {
     }
 }
 
-/// Text that is lent, or was put together.
 type Text<'a> = Cow<'a, [u8]>;

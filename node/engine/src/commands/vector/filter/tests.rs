@@ -1,6 +1,7 @@
 use super::*;
 
-/// What Redis 8.10 says of an element with these attributes; or the part of the text that it complains of.
+/// Returns whether the filter accepts the attributes, or the text quoted by its syntax error. Expected results come
+/// from Redis 8.10.
 fn judged(attributes: &str, text: &str) -> Result<bool, String> {
     let filter = Filter::parse(text.as_bytes()).map_err(|fault| {
         let said = String::from_utf8_lossy(fault.text_bytes()).into_owned();
@@ -25,7 +26,7 @@ fn expressions_say_what_they_say_in_redis() {
         (r#".title == 'The "Matrix"'"#, true),
         (r#""Mat" in .title"#, true),
         (r#""a" in .tags and 2 in .tags and null in .tags"#, true),
-        // A list within a list is the number 0 for others, as a text is that is none.
+        // A nested list and a non-numeric string both coerce to 0, so they are equal.
         (r#""c" in .tags"#, true),
         ("3 in .tags", false),
         (".year in [1, 'x', 1984, ]", true),
@@ -104,7 +105,7 @@ fn attributes_are_read_as_far_as_they_are_json() {
     }
 }
 
-/// Long texts, deep ones, and both times each other: no stack is used up, and nothing takes for ever.
+/// Long or deeply nested input must not overflow the stack or take unbounded time.
 #[test]
 fn strangers_cannot_make_it_long() {
     let open = "(".repeat(1 << 20);

@@ -1,14 +1,14 @@
-//! The words of expressions.
+//! The lexer for FILTER expressions.
 
 use almandine_protocol::{before_nul, number};
 
 use super::NUMBER_MAX;
 use super::value::Value;
 
-/// Letters of the longest word.
+/// Length of the longest keyword.
 const WORD_MAX: usize = 4;
 
-/// What operators consist of, beside letters.
+/// Non-alphabetic characters that may appear in operators.
 const SIGNS: &[u8] = b"+-*%/!()<>=|&";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(super) enum Operator {
     Or,
 }
 
-/// What they are called, and which come first: those with higher numbers.
+/// Operator spellings and precedences. Higher values bind tighter.
 const OPERATORS: [(&[u8], Operator, u8); 21] = [
     (b"(", Operator::Open, 7),
     (b")", Operator::Close, 7),
@@ -65,7 +65,7 @@ impl Operator {
         found.map_or(0, |(_, _, rank)| *rank)
     }
 
-    /// Whether it is applied before one that stands behind it. Powers are taken from the right.
+    /// Returns whether this operator is applied before the following one. `**` is right-associative.
     pub(super) fn binds_before(self, next: Operator) -> bool {
         let (own, other) = (self.rank(), next.rank());
         self != Operator::Open && (own > other || (own == other && next != Operator::Power))
@@ -80,14 +80,14 @@ pub(super) enum Token<'f> {
     Operator(Operator),
 }
 
-/// Goes through a text. Where it fails, `at` is the place that an error names.
+/// Lexer state. After a failure, `at` is the error position.
 pub(super) struct Tokens<'f> {
     text: &'f [u8],
     at: usize,
 }
 
 impl<'f> Tokens<'f> {
-    /// All tokens, or the place where there is none. A NUL ends the text.
+    /// Returns all tokens, or the offset of an invalid one. A NUL byte ends the input.
     pub(super) fn read(text: &'f [u8]) -> Result<Vec<Token<'f>>, usize> {
         let text = before_nul(text);
         let (mut tokens, mut all) = (Tokens { text, at: 0 }, Vec::new());
@@ -96,7 +96,7 @@ impl<'f> Tokens<'f> {
             if tokens.next().is_none() {
                 return Ok(all);
             }
-            // Behind an operand a minus takes away.
+            // After an operand, `-` is a subtraction instead of a sign.
             let is_sign = match all.last() {
                 None => true,
                 Some(Token::Operator(operator)) => *operator != Operator::Close,
@@ -157,7 +157,7 @@ impl<'f> Tokens<'f> {
         number::parse_bound(&self.text[start..self.at]).map(Value::Number)
     }
 
-    /// Nothing in it has another meaning, but that a quote behind a backslash does not end it.
+    /// Reads a quoted string. Escapes are not decoded, but an escaped quote does not end the string.
     fn string(&mut self) -> Option<Value<'f>> {
         let quote = self.next()?;
         self.at += 1;
@@ -197,10 +197,10 @@ impl<'f> Tokens<'f> {
         Some(Value::Items(items))
     }
 
-    /// The longest operator that a run of letters and signs begins with, or `null` if it is the whole run.
+    /// Reads the longest operator that starts the next run of operator characters, or `null` if that is the entire run.
     fn word(&mut self) -> Option<Token<'f>> {
         let rest = &self.text[self.at..];
-        // No more of the run matters, which may be as long as the text.
+        // Limit the lookahead, because the run may be as long as the input.
         let run = rest.iter().take(WORD_MAX + 1);
         let run = &rest[..run.take_while(|byte| is_of_operator(**byte)).count()];
         if run == b"null" {
@@ -223,7 +223,7 @@ impl<'f> Tokens<'f> {
     }
 }
 
-/// As C's `isspace`.
+/// Matches the same bytes as C's `isspace`.
 pub(super) fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }

@@ -1,4 +1,4 @@
-//! Values of expressions, and what operators make of them.
+//! Values and operator semantics of FILTER expressions.
 
 use almandine_protocol::number;
 
@@ -7,15 +7,15 @@ use super::{NUMBER_MAX, Text, json};
 
 #[derive(Debug)]
 pub(super) enum Value<'a> {
-    /// Truth too: 0 is false.
+    /// A number or boolean; 0 is false.
     Number(f64),
     Text(Text<'a>),
     Null,
-    /// A list of the expression.
+    /// A list literal.
     Items(Vec<Value<'a>>),
-    /// The same, lent.
+    /// A borrowed list literal.
     Lent(&'a [Value<'a>]),
-    /// A list as the attributes hold it, from its bracket to the other one.
+    /// The raw text of a JSON array, including its brackets.
     Json(&'a [u8]),
 }
 
@@ -26,7 +26,7 @@ impl From<bool> for Value<'_> {
 }
 
 impl Value<'_> {
-    /// The same without a copy of what it holds.
+    /// Returns a copy that borrows its contents from `self`.
     pub(super) fn lend(&self) -> Value<'_> {
         match self {
             Value::Number(number) => Value::Number(*number),
@@ -38,7 +38,7 @@ impl Value<'_> {
         }
     }
 
-    /// Bytes, or items.
+    /// Returns the size in bytes or list items, for work accounting.
     pub(super) fn size(&self) -> usize {
         match self {
             Value::Number(_) | Value::Null => 1,
@@ -58,7 +58,7 @@ impl Value<'_> {
         }
     }
 
-    /// 0 for what is no number.
+    /// Coerces to a number. Non-numeric values become 0.
     fn number(&self) -> f64 {
         match self {
             Value::Number(number) => *number,
@@ -78,7 +78,7 @@ impl Value<'_> {
         }
     }
 
-    /// One of the items of a list, or a part of a text.
+    /// Implements `in`: list membership or substring search.
     fn is_in(&self, other: &Value<'_>) -> bool {
         match (self, other) {
             (Value::Text(part), Value::Text(text)) => memchr::memmem::find(text, part).is_some(),
@@ -91,7 +91,7 @@ impl Value<'_> {
 }
 
 impl Operator {
-    /// Of two operands.
+    /// Applies a binary operator.
     pub(super) fn apply(self, left: &Value<'_>, right: &Value<'_>) -> Value<'static> {
         let numbers = || (left.number(), right.number());
         let of_numbers = |operation: fn(f64, f64) -> f64| {

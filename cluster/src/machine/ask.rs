@@ -177,11 +177,7 @@ impl Machine {
             Order::Change(_) => None,
         };
         match goes.filter(|&node| self.topology().member(node).is_some()) {
-            Some(_) if self.leaving.contains(&request) => {}
-            Some(_) => {
-                self.leaving.push(request);
-                self.govern();
-            }
+            Some(_) => self.request_removal(request),
             // It is refused only where it will be asked again.
             None => {
                 self.engine.propose(&request);
@@ -202,9 +198,9 @@ impl Machine {
             Proposer::Nobody => {
                 if asking.request.order == Order::Leave
                     && let Err(refusal) = outcome
-                    && let Some(resetting) = self.resetting.take()
+                    && let Some(client) = self.departure.cancel_reset()
                 {
-                    self.answer(resetting.client, Err(refusal));
+                    self.answer(client, Err(refusal));
                 }
             }
         }

@@ -5,15 +5,13 @@
 //! FORCE only if nothing that was ever decided can be missing here, TAKEOVER whatever is missing.
 
 use super::ask::Proposer;
+use super::leader_contact::QUORUM_TIMEOUT;
 use super::{Machine, PATIENCE};
 use crate::raft::state::Order;
 use crate::raft::{Line, LogGap};
 use crate::record::{Generation, Identity, Takeover};
 use crate::refusal::Refusal;
 use crate::topology::{Applied, Change, Role};
-
-/// Ticks without a leader after which no majority is expected any more (1 s): an election takes much less.
-const ALONE: u32 = 40;
 
 /// What the client has said, and the replica knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,24 +70,15 @@ impl Machine {
     /// Whoever has been primary and does not know whether it still is may ask, as a replica may. One that knows it may have
     /// lost the majority, without which nothing can be changed any more: TAKEOVER goes on without.
     fn may_be_forced_as_primary(&self, forced: Forced) -> bool {
-        !self.is_current() || (forced.is_takeover && self.leaderless >= ALONE)
+        !self.is_current() || (forced.is_takeover && self.contact.has_lost_quorum())
     }
 
     pub(super) fn tick_force(&mut self) {
-        self.leaderless = match self.hears_a_leader() {
-            true => 0,
-            false => self.leaderless.saturating_add(1),
-        };
+        self.contact.tick_leaderless(&self.engine);
         if let Some(forcing) = &mut self.forcing {
             forcing.age += 1;
             self.go_on_forcing();
         }
-    }
-
-    fn hears_a_leader(&self) -> bool {
-        // Who does not vote takes the last leader for the leader for ever.
-        let is_lasting = self.engine.is_voter() || self.lost <= ALONE;
-        self.engine.leader() != 0 && is_lasting
     }
 
     fn go_on_forcing(&mut self) {
@@ -107,8 +96,8 @@ impl Machine {
         // A node that is joining a newer generation is about to have a leader.
         let is_rejoining = self.is_superseded() || !self.knows_the_log();
         let is_alone = match forced.is_takeover {
-            true => (self.leaderless > 0 && !is_rejoining) || age >= ALONE,
-            false => self.leaderless >= ALONE,
+            true => (self.contact.is_leaderless() && !is_rejoining) || age >= QUORUM_TIMEOUT,
+            false => self.contact.has_lost_quorum(),
         };
         if is_alone {
             self.decide_alone(forced);

@@ -1,11 +1,13 @@
 //! The leader's work: who is let go, who is taken in, who votes. One change of the members at a time.
 
+use std::collections::BTreeMap;
+
 use super::Machine;
 use super::ask::Proposer;
 use super::placement::{Candidate, Liveness, Placement, Vote};
 use crate::frame::Body;
 use crate::id::NodeId;
-use crate::raft::state::{Membership, Order};
+use crate::raft::state::{JoinRequest, Membership, Order, Request};
 use crate::switches::{Rule, is_off};
 use crate::topology::{Change, Member, RaftId};
 
@@ -15,7 +17,46 @@ const WELCOME_AGAIN: u32 = 40;
 /// Ticks for which a voter is suspected before it loses its vote (5 s).
 const GONE: u32 = 200;
 
+/// Membership changes that the Raft leader has yet to propose. Their senders retry, so a new leader starts with none.
+#[derive(Debug, Default)]
+pub(super) struct MembershipQueue {
+    admissions: BTreeMap<NodeId, JoinRequest>,
+    removals: Vec<Request>,
+    /// Ticks since the leader last notified the members that do not replicate its log yet.
+    announcement_age: u32,
+}
+
+impl MembershipQueue {
+    pub(super) fn has_admissions(&self) -> bool {
+        !self.admissions.is_empty()
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.admissions.clear();
+        self.removals.clear();
+    }
+
+    /// Makes the next tick notify the members that have not joined this generation.
+    pub(super) fn announce_soon(&mut self) {
+        self.announcement_age = WELCOME_AGAIN;
+    }
+}
+
 impl Machine {
+    pub(super) fn request_admission(&mut self, request: JoinRequest) {
+        self.membership
+            .admissions
+            .insert(request.admission.node, request);
+        self.govern();
+    }
+
+    pub(super) fn request_removal(&mut self, request: Request) {
+        if !self.membership.removals.contains(&request) {
+            self.membership.removals.push(request);
+            self.govern();
+        }
+    }
+
     pub(super) fn govern(&mut self) {
         if !self.knows_the_log() || !self.engine.may_change_members() || self.is_merging() {
             return;
@@ -44,7 +85,7 @@ impl Machine {
 
     /// Whether something was begun.
     fn dismiss_next(&mut self) -> bool {
-        let Some(request) = self.leaving.first().cloned() else {
+        let Some(request) = self.membership.removals.first().cloned() else {
             return false;
         };
         let node = match request.order {
@@ -52,7 +93,7 @@ impl Machine {
             _ => request.origin,
         };
         let Some(raft_id) = self.topology().member(node).map(|member| member.raft_id) else {
-            self.leaving.remove(0);
+            self.membership.removals.remove(0);
             // It is gone; the log says so to the one who asks.
             return self.engine.propose(&request);
         };
@@ -62,7 +103,7 @@ impl Machine {
         if self.engine.log().conf().voters == [raft_id] {
             return false;
         }
-        self.leaving.remove(0);
+        self.membership.removals.remove(0);
         self.engine
             .propose_membership(raft_id, &Membership::Dismiss(request))
     }
@@ -84,7 +125,7 @@ impl Machine {
     }
 
     fn admit_next(&mut self) -> bool {
-        let Some(request) = self.wanted.values().next().cloned() else {
+        let Some(request) = self.membership.admissions.values().next().cloned() else {
             return false;
         };
         let member = self.topology().member(request.admission.node);
@@ -94,7 +135,7 @@ impl Machine {
                 if join > request.admission.join
                     || (join == request.admission.join && self.takes_part(raft_id)) =>
             {
-                self.wanted.remove(&request.admission.node);
+                self.membership.admissions.remove(&request.admission.node);
                 self.welcome_one(request.admission.node, request.admission.join);
                 false
             }
@@ -107,7 +148,7 @@ impl Machine {
                 .has_joined(request.admission.node, request.admission.join) =>
             {
                 // It was taken in and has left since.
-                self.wanted.remove(&request.admission.node);
+                self.membership.admissions.remove(&request.admission.node);
                 false
             }
             _ => {
@@ -134,13 +175,14 @@ impl Machine {
             return;
         }
         let joins: Vec<_> = self
-            .wanted
+            .membership
+            .admissions
             .values()
             .map(|request| (request.admission.node, request.admission.join))
             .collect();
         for (node, join) in joins {
             if self.welcome_one(node, join) {
-                self.wanted.remove(&node);
+                self.membership.admissions.remove(&node);
             }
         }
     }
@@ -157,19 +199,14 @@ impl Machine {
         true
     }
 
-    /// Makes the next tick call the members that have no part in this generation.
-    pub(super) fn announce_soon(&mut self) {
-        self.welcome_age = WELCOME_AGAIN;
-    }
-
     /// Those who were taken in and have said nothing since may not have heard of it, and members without a part may not have
     /// heard of this line.
     pub(super) fn welcome_again(&mut self) {
-        self.welcome_age += 1;
-        if self.welcome_age < WELCOME_AGAIN || !self.engine.is_leader() {
+        self.membership.announcement_age += 1;
+        if self.membership.announcement_age < WELCOME_AGAIN || !self.engine.is_leader() {
             return;
         }
-        self.welcome_age = 0;
+        self.membership.announcement_age = 0;
         let conf = self.engine.log().conf();
         let is_silent = |id: RaftId| matches!(self.engine.progress_of(id), Some((0, _)));
         let silent = conf.learners.iter().filter(|&&id| is_silent(id));
@@ -196,19 +233,6 @@ impl Machine {
         }
     }
 
-    pub(super) fn note_silence(&mut self, node: NodeId, is_silent: bool) {
-        match is_silent {
-            true => drop(self.silent.entry(node).or_insert(0)),
-            false => drop(self.silent.remove(&node)),
-        }
-    }
-
-    pub(super) fn tick_silence(&mut self) {
-        for age in self.silent.values_mut() {
-            *age = age.saturating_add(1);
-        }
-    }
-
     fn balance_voters(&mut self) {
         if let Some((id, change)) = self.placement().next_change() {
             self.engine.propose_membership(id, &change);
@@ -220,7 +244,7 @@ impl Machine {
         Placement::new(members.filter_map(|(&node, member)| {
             Some(Candidate {
                 member,
-                zone: self.zones.get(&node).map_or("", String::as_str),
+                zone: self.peers.zone(node).unwrap_or_default(),
                 liveness: self.liveness(node),
                 vote: self.vote(member)?,
             })
@@ -228,9 +252,9 @@ impl Machine {
     }
 
     fn liveness(&self, node: NodeId) -> Liveness {
-        let Some(&silence) = self
-            .silent
-            .get(&node)
+        let Some(silence) = self
+            .peers
+            .silence(node)
             .filter(|_| node != self.identity.node)
         else {
             return Liveness::Reachable;
@@ -238,7 +262,7 @@ impl Machine {
         let is_displaced = self
             .topology()
             .sharing_address(node)
-            .any(|other| !self.silent.contains_key(&other));
+            .any(|other| self.peers.silence(other).is_none());
         match (silence >= GONE || is_displaced) && !is_off(Rule::DeadVotersAreReplaced) {
             true => Liveness::Dead,
             false => Liveness::Silent,

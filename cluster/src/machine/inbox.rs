@@ -1,39 +1,66 @@
-//! What waits while the disk has something to keep.
+//! Queues the events that arrive while a write to the metadata store is in flight.
+
+use std::collections::VecDeque;
 
 use super::{Event, Machine};
 use crate::refusal::Refusal;
 
-/// Events that wait for the disk; the rest is as lost as if the network had lost it.
+/// Further events are dropped, as if the network had lost them.
 const INBOX_MAX: usize = 4096;
 
-impl Machine {
-    /// What has waited for the disk, if that is free.
-    pub(super) fn next_event(&mut self) -> Option<Event> {
-        if self.pending.is_some() {
-            return None;
+/// Deferred events. Ticks are only counted, and are delivered first.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    events: VecDeque<Event>,
+    ticks: u32,
+}
+
+impl Inbox {
+    /// Returns the number of deferred ticks, which is how long the write has taken.
+    pub(super) fn ticks(&self) -> u32 {
+        self.ticks
+    }
+
+    /// Queues `event`, or returns it if the inbox is full.
+    fn push(&mut self, event: Event) -> Option<Event> {
+        match event {
+            Event::Tick => self.ticks += 1,
+            event if self.events.len() < INBOX_MAX => self.events.push_back(event),
+            event => return Some(event),
         }
+        None
+    }
+
+    fn pop(&mut self) -> Option<Event> {
         match self.ticks.checked_sub(1) {
             Some(rest) => {
                 self.ticks = rest;
                 Some(Event::Tick)
             }
-            None => self.inbox.pop_front(),
+            None => self.events.pop_front(),
         }
+    }
+}
+
+impl Machine {
+    /// Returns the next deferred event, unless a write is in flight.
+    pub(super) fn next_event(&mut self) -> Option<Event> {
+        if self.store.is_writing() {
+            return None;
+        }
+        self.inbox.pop()
     }
 
     pub(super) fn defer(&mut self, event: Event) {
-        if self.inbox.len() < INBOX_MAX {
-            self.inbox.push_back(event);
-            return;
-        }
-        match event {
-            Event::Propose { client, .. }
-            | Event::Meet { client, .. }
-            | Event::Reset { client, .. }
-            | Event::Force { client, .. } => {
-                self.answer(client, Err(Refusal::DiskBehind));
-            }
-            _ => self.dropped += 1,
+        match self.inbox.push(event) {
+            None => {}
+            Some(
+                Event::Propose { client, .. }
+                | Event::Meet { client, .. }
+                | Event::Reset { client, .. }
+                | Event::Force { client, .. },
+            ) => self.answer(client, Err(Refusal::DiskBehind)),
+            Some(_) => self.dropped += 1,
         }
     }
 }

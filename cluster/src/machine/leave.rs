@@ -10,10 +10,31 @@ use crate::record::{Generation, Identity};
 use crate::refusal::Refusal;
 use crate::topology::{Address, RaftId, Role, Topology};
 
+/// The state with which a node leaves its cluster.
+#[derive(Debug, Default)]
+pub(super) struct Departure {
+    /// Ticks until a Raft leader that has been removed steps down.
+    farewell: Option<u32>,
+    resetting: Option<Resetting>,
+    /// Whether the node was a replica when it was last a member.
+    follows: bool,
+}
+
+impl Departure {
+    pub(super) fn cancel_step_down(&mut self) {
+        self.farewell = None;
+    }
+
+    /// Cancels a pending CLUSTER RESET and returns its client.
+    pub(super) fn cancel_reset(&mut self) -> Option<u64> {
+        self.resetting.take().map(|reset| reset.client)
+    }
+}
+
 /// A client that waits for the end of its CLUSTER RESET.
 #[derive(Debug)]
-pub(super) struct Resetting {
-    pub(super) client: u64,
+struct Resetting {
+    client: u64,
     is_hard: bool,
     age: u32,
 }
@@ -43,20 +64,16 @@ impl Machine {
         if self.is_adopting() {
             return;
         }
-        // A learner takes the last leader for the leader for ever.
-        self.lost = match self.engine.is_leader() {
-            true => 0,
-            false => self.lost.wrapping_add(1),
-        };
-        if self.lost == 0 || !self.lost.is_multiple_of(LOST) {
+        let silence = self.contact.tick_silence(&self.engine);
+        if silence == 0 || !silence.is_multiple_of(LOST) {
             return;
         }
-        if self.is_a_stranger() && self.lost > GIVEN_UP {
+        if self.is_a_stranger() && silence > GIVEN_UP {
             // It has no part in anything yet. Should it be a member after all, it will be told again, and say that it has gone.
             return self.leave();
         }
         let raft_id = self.engine.id();
-        if let Some((node, address)) = self.somebody(self.lost / LOST) {
+        if let Some((node, address)) = self.somebody(silence / LOST) {
             self.send_to(node, address, Body::Lost { raft_id });
         }
     }
@@ -88,7 +105,7 @@ impl Machine {
         let is_member = member.is_some_and(|member| member.raft_id == self.engine.id());
         if is_member {
             let role = self.topology().role(self.identity.node);
-            self.follows = matches!(role, Some(Role::Replica(_)));
+            self.departure.follows = matches!(role, Some(Role::Replica(_)));
         }
         is_member
     }
@@ -100,23 +117,25 @@ impl Machine {
         }
         // One that leads goes on for a while: of two voters the other cannot learn from anybody else that this is decided.
         if self.engine.is_leader() {
-            self.farewell.get_or_insert(FAREWELL);
+            self.departure.farewell.get_or_insert(FAREWELL);
         } else {
             self.leave();
         }
     }
 
     pub(super) fn tick_farewell(&mut self) {
-        let Some(rest) = self.farewell else { return };
+        let Some(rest) = self.departure.farewell else {
+            return;
+        };
         match rest {
             0 => self.leave(),
-            rest => self.farewell = Some(rest - 1),
+            rest => self.departure.farewell = Some(rest - 1),
         }
     }
 
     /// The node is out: it is a cluster of one again.
     pub(super) fn leave(&mut self) {
-        let resetting = self.resetting.take();
+        let resetting = self.departure.resetting.take();
         let is_hard = resetting
             .as_ref()
             .is_some_and(|resetting| resetting.is_hard);
@@ -153,8 +172,9 @@ impl Machine {
                 // A group removes only replicas, whatever role this node last knew of.
                 let was_removed =
                     identity.group.is_some() && client.is_none() && !self.is_a_stranger();
-                let follows =
-                    self.follows || was_removed || self.engine.may_follow(self.identity.node);
+                let follows = self.departure.follows
+                    || was_removed
+                    || self.engine.may_follow(self.identity.node);
                 let topology = self.topology();
                 topology.refounded(identity.cluster, shard, admission, follows)
             }
@@ -169,13 +189,13 @@ impl Machine {
     }
 
     pub(super) fn reset(&mut self, client: u64, is_hard: bool) {
-        if self.resetting.is_some() {
+        if self.departure.resetting.is_some() {
             return self.answer(client, Err(Refusal::AlreadyResetting));
         }
         if self.topology().members().len() <= 1 || self.is_adopting() {
             return self.refound(is_hard, Some(client));
         }
-        self.resetting = Some(Resetting {
+        self.departure.resetting = Some(Resetting {
             client,
             is_hard,
             age: 0,
@@ -184,7 +204,7 @@ impl Machine {
     }
 
     pub(super) fn tick_reset(&mut self) {
-        let Some(resetting) = &mut self.resetting else {
+        let Some(resetting) = &mut self.departure.resetting else {
             return;
         };
         resetting.age += 1;

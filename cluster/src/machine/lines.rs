@@ -54,9 +54,8 @@ impl Machine {
         self.identity.joining = Some(joining);
         self.join_attempt = super::JoinAttempt::default();
         self.engine.stand_back();
-        self.farewell = None;
-        self.wanted.clear();
-        self.leaving.clear();
+        self.departure.cancel_step_down();
+        self.membership.clear();
         self.freshness.begin();
         self.ask_log_instead();
         self.effects.push(Effect::Changed);

@@ -231,7 +231,7 @@ impl Machine {
 
     /// A change that is acknowledged must come along into the other cluster, so none may be pending.
     pub(super) fn may_begin_joining(&self) -> bool {
-        !self.asks.is_under_way() && self.wanted.is_empty()
+        !self.asks.is_under_way() && !self.membership.has_admissions()
     }
 
     pub(super) fn persist_joining(&mut self, joining: Joining) {
@@ -304,10 +304,7 @@ impl Machine {
             }
             // It has left since.
             None if self.engine.state().has_joined(node, join) => {}
-            Some((Ordering::Less | Ordering::Equal, _)) | None => {
-                self.wanted.insert(node, applicant);
-                self.govern();
-            }
+            Some((Ordering::Less | Ordering::Equal, _)) | None => self.request_admission(applicant),
         }
     }
 

@@ -118,8 +118,8 @@ impl Machine {
     /// Every member must take part. Earlier releases cannot, and are recognized by announcing no zone, not even an empty one.
     fn start_merge(&mut self, via: Joining) {
         let mut members = self.topology().members().keys();
-        let are_ready =
-            members.all(|node| self.zones.contains_key(node) && !self.silent.contains_key(node));
+        let are_ready = members
+            .all(|&node| self.peers.zone(node).is_some() && self.peers.silence(node).is_none());
         if are_ready && self.engine.may_change_members() {
             self.freeze(via);
         }

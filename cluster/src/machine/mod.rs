@@ -33,17 +33,20 @@ mod freshness;
 mod govern;
 mod group;
 mod inbox;
+mod leader_contact;
 mod leave;
 mod lines;
 mod meet;
 mod merge;
 mod pace;
+mod peers;
 mod placement;
 mod standing;
+mod store;
 mod takeover;
 mod turns;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use self::address::OwnAddress;
@@ -53,11 +56,16 @@ pub use self::assignment::Assignment;
 use self::confirm::Confirming;
 use self::force::{Forced, Forcing};
 use self::freshness::Freshness;
-use self::leave::Resetting;
+use self::govern::MembershipQueue;
+use self::inbox::Inbox;
+use self::leader_contact::LeaderContact;
+use self::leave::Departure;
 use self::meet::{JoinAttempt, JoinDirection, Meeting};
 use self::merge::MergeProgress;
 use self::pace::TickRate;
+use self::peers::Peers;
 pub use self::standing::Voters;
+use self::store::StoreState;
 use self::turns::Pending;
 use crate::dataset::{Lineage, Provenance};
 use crate::frame::{Body, Frame, VERSION};
@@ -69,7 +77,7 @@ use crate::raft::{Engine, InvalidMessage};
 use crate::record::{self, Damaged, Generation, Identity, Notes, Records, Write};
 use crate::refusal::Refusal;
 use crate::switches::{Rule, is_off};
-use crate::topology::{Address, Admission, Applied, Kind, Layout, RaftId, Topology};
+use crate::topology::{Address, Admission, Applied, Kind, Layout, Topology};
 
 /// Milliseconds that an [`Event::Tick`] stands for.
 pub const TICK_MS: u64 = 25;
@@ -177,62 +185,42 @@ pub struct Founder {
     pub seed: u64,
 }
 
-/// See the module.
+/// One node's Raft and membership state machine. Each component keeps its fields private to its module.
 #[derive(Debug)]
 pub struct Machine {
+    // Persisted state.
     identity: Identity,
     notes: Notes,
-    /// The notes that were last written.
-    stored_notes: Notes,
     engine: Engine,
+
+    // Input and output.
+    inbox: Inbox,
+    store: StoreState,
+    pace: TickRate,
+    ids: IdGenerator,
+    effects: Vec<Effect>,
+    /// Number of dropped frames.
+    dropped: u64,
+
+    // What this node knows outside the log.
     own_address: OwnAddress,
     holds_keys: bool,
-    ids: IdGenerator,
-    /// Indexes of the entries that are durable.
-    held: std::ops::Range<u64>,
-    number: u64,
-    pending: Option<Pending>,
-    inbox: VecDeque<Event>,
-    /// Those that have passed since the disk has something to keep.
-    ticks: u32,
-    pace: TickRate,
-    effects: Vec<Effect>,
-    asks: Proposals,
-    /// Clients whose change is made already, as far as this node knows.
-    confirming: Vec<Confirming>,
-    /// Until the node is in the cluster that Redis has left.
-    adoption: Option<Adoption>,
+    peers: Peers,
+    contact: LeaderContact,
     freshness: Freshness,
-    meetings: Vec<Meeting>,
-    forcing: Option<Forcing>,
-    /// Ticks without a leader.
-    leaderless: u32,
-    /// A leader that is out: ticks until it goes.
-    farewell: Option<u32>,
-    /// Ticks without a word of the log.
-    lost: u32,
-    join_attempt: JoinAttempt,
-    /// Ticks since those who have not taken their place were told of it.
-    welcome_age: u32,
-    /// A client that waits for the end of its CLUSTER RESET.
-    resetting: Option<Resetting>,
-    /// Whether the node was a replica when the log last had a place for it.
-    follows: bool,
-    /// The leader: who wants to be taken in, and who is to go.
-    wanted: BTreeMap<NodeId, JoinRequest>,
-    leaving: Vec<Request>,
-    /// Who is not heard, and for how many ticks.
-    silent: BTreeMap<NodeId, u32>,
-    /// The availability zones that nodes have announced. They are not in the log, which earlier releases must be able to read.
-    zones: BTreeMap<NodeId, String>,
-    merge: MergeProgress,
-    /// Who spoke under which name of the log, before the topology says it.
-    routes: BTreeMap<RaftId, NodeId>,
-    leader: RaftId,
-    /// [`Machine::may_be_deposed`], as it was told.
+    /// The last reported value of [`Machine::may_be_deposed`].
     deposable: BTreeSet<NodeId>,
-    /// Frames that were dropped.
-    dropped: u64,
+
+    // Operations in progress.
+    asks: Proposals,
+    confirming: Vec<Confirming>,
+    membership: MembershipQueue,
+    meetings: Vec<Meeting>,
+    join_attempt: JoinAttempt,
+    merge: MergeProgress,
+    adoption: Option<Adoption>,
+    forcing: Option<Forcing>,
+    departure: Departure,
 }
 
 impl Machine {
@@ -283,9 +271,15 @@ impl Machine {
         identity.start += 1;
         let engine = Engine::new(identity.raft_id, log).map_err(Damaged)?;
         let changed = record::of_identity(&identity);
-        let mut machine = Machine::with(identity, engine, address, IdGenerator::new(seed), held);
+        let mut machine = Machine::with(
+            identity,
+            engine,
+            address,
+            IdGenerator::new(seed),
+            held.clone(),
+        );
         machine.notes = record::read_notes(records)?;
-        machine.stored_notes = machine.notes;
+        machine.store = StoreState::new(held, machine.notes);
         machine.persist(vec![changed], Pending::Nothing);
         let effects = machine.take_effects();
         Ok((machine, effects))
@@ -305,40 +299,28 @@ impl Machine {
         let mut machine = Machine {
             identity,
             notes,
-            stored_notes: notes,
             engine,
+            inbox: Inbox::default(),
+            store: StoreState::new(held, notes),
+            pace: TickRate::default(),
+            ids,
+            effects: Vec::new(),
+            dropped: 0,
             own_address: OwnAddress::new(address),
             holds_keys: false,
-            ids,
-            held,
-            number: 0,
-            pending: None,
-            inbox: VecDeque::new(),
-            ticks: 0,
-            pace: TickRate::default(),
-            effects: Vec::new(),
+            peers: Peers::default(),
+            contact: LeaderContact::default(),
+            freshness: Freshness::default(),
+            deposable: BTreeSet::new(),
             asks: Proposals::default(),
             confirming: Vec::new(),
-            adoption: None,
-            freshness: Freshness::default(),
+            membership: MembershipQueue::default(),
             meetings: Vec::new(),
-            forcing: None,
-            leaderless: 0,
-            farewell: None,
-            lost: 0,
             join_attempt: JoinAttempt::default(),
-            welcome_age: 0,
-            resetting: None,
-            follows: false,
-            wanted: BTreeMap::new(),
-            leaving: Vec::new(),
-            silent: BTreeMap::new(),
-            zones: BTreeMap::new(),
             merge: MergeProgress::default(),
-            routes: BTreeMap::new(),
-            leader: 0,
-            deposable: BTreeSet::new(),
-            dropped: 0,
+            adoption: None,
+            forcing: None,
+            departure: Departure::default(),
         };
         machine.note_place();
         machine
@@ -365,15 +347,14 @@ impl Machine {
 
     /// Takes an event; returns what is to be done now.
     pub fn handle(&mut self, event: Event) -> Vec<Effect> {
-        match (event, self.pending.is_some()) {
-            (Event::Persisted { number }, true) if number == self.number => {
-                self.pace.wrote(self.ticks);
+        match event {
+            Event::Persisted { number } if self.store.awaits(number) => {
+                self.pace.wrote(self.inbox.ticks());
                 self.persisted();
             }
-            (Event::Persisted { .. }, _) => {}
-            (Event::Tick, true) => self.ticks += 1,
-            (event, true) => self.defer(event),
-            (event, false) => {
+            Event::Persisted { .. } => {}
+            event if self.store.is_writing() => self.defer(event),
+            event => {
                 self.obey(event);
                 self.pump();
             }
@@ -411,7 +392,7 @@ impl Machine {
                 is_takeover,
                 is_in_sync,
             }),
-            Event::Silent { node, is_silent } => self.note_silence(node, is_silent),
+            Event::Silent { node, is_silent } => self.peers.set_silent(node, is_silent),
             Event::LinkUp { node, seen } => self.greet(node, seen),
             Event::LinkLost { node } => {
                 self.forget_seen(node);
@@ -419,7 +400,7 @@ impl Machine {
                     let raft_id = member.raft_id;
                     self.engine.is_unreachable(raft_id);
                 } else {
-                    self.zones.remove(&node);
+                    self.peers.remove_zone(node);
                 }
             }
             Event::ProcessEnded { node } => {
@@ -429,7 +410,7 @@ impl Machine {
                 }
             }
             Event::Readdressed(address) => self.readdress(address),
-            Event::Zone { node, zone } => drop(self.zones.insert(node, zone)),
+            Event::Zone { node, zone } => self.peers.set_zone(node, zone),
             Event::FoundItself => self.found_itself(),
             Event::HoldsKeys(holds_keys) => self.holds_keys = holds_keys,
             Event::Join {
@@ -443,7 +424,7 @@ impl Machine {
     }
 
     fn tick(&mut self) {
-        self.tick_silence();
+        self.peers.tick();
         if !self.is_superseded() {
             if self.pace.tick() {
                 self.engine.tick();
@@ -467,7 +448,7 @@ impl Machine {
             Self::tick_force,
         ];
         for tick in ends {
-            if self.pending.is_none() {
+            if !self.store.is_writing() {
                 tick(self);
             }
         }
@@ -540,8 +521,8 @@ impl Machine {
         }
         match self.engine.step(bytes) {
             Ok(()) => {
-                self.lost = 0;
-                self.routes.insert(sender, from);
+                self.contact.message_received();
+                self.peers.add_route(sender, from);
             }
             Err(InvalidMessage::Malformed(_)) => self.dropped += 1,
             Err(InvalidMessage::LostLog) => {

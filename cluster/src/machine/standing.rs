@@ -91,7 +91,7 @@ impl Machine {
         let member = self.topology().member_by_raft_id(id);
         let node = member.map(|(node, _)| node);
         let node = node.filter(|_| self.knows_the_log());
-        node.or_else(|| self.routes.get(&id).copied())
+        node.or_else(|| self.peers.route(id))
     }
 
     /// Whether the node has no peers and is not joining any.
@@ -101,7 +101,7 @@ impl Machine {
 
     /// Whether events are queued behind a disk write.
     pub(crate) fn is_persisting(&self) -> bool {
-        self.pending.is_some()
+        self.store.is_writing()
     }
 
     pub(super) fn standing(&self) -> Standing {

@@ -38,21 +38,19 @@ impl std::fmt::Debug for Turn {
 impl Machine {
     /// Does what there is to do, until the disk has something to keep.
     pub(super) fn pump(&mut self) {
-        while self.pending.is_none() {
+        while !self.store.is_writing() {
             if let Some(mut turn) = self.engine.turn() {
                 let early = std::mem::take(&mut turn.early);
                 if !early.is_empty() {
                     self.note_coming(&turn);
                     self.post(early);
                 }
-                let log = self.engine.log();
-                let are_independent = record::is_independent(&turn.stored, &self.held);
-                let writes = record::of_turn(&turn.stored, log, &mut self.held);
+                let (writes, are_independent) = self.store.ready_writes(&turn, self.engine.log());
                 match writes.is_empty() {
                     true => self.finish(turn),
                     false if is_off(Rule::PersistThenSend) => {
                         self.persist(writes, Pending::Nothing);
-                        self.pending = None;
+                        self.store.finish_write();
                         self.finish(turn);
                     }
                     false => {
@@ -60,23 +58,18 @@ impl Machine {
                     }
                 }
             } else if let Some(gone) = self.engine.compact() {
-                let log = self.engine.log();
-                let mut writes = vec![record::of_state(log), record::of_hard(log.hard())];
-                writes.extend(record::without_entries(gone.clone()));
-                self.held.start = gone.end;
+                let writes = self.store.compaction_writes(self.engine.log(), gone);
                 self.persist(writes, Pending::Nothing);
-            } else if self.notes != self.stored_notes {
-                let notes = self.store_notes();
+            } else if !self.store.has_notes(&self.notes) {
+                let notes = self.store.notes_write(self.notes);
                 self.persist(vec![notes], Pending::Nothing);
             } else {
                 break;
             }
         }
-        if self.leader != self.engine.leader() {
-            self.leader = self.engine.leader();
+        if self.contact.update_leader(self.engine.leader()) {
             if !self.engine.is_leader() {
-                self.wanted.clear();
-                self.leaving.clear();
+                self.membership.clear();
             }
             self.freshness.hurry();
             self.effects.push(Effect::Changed);
@@ -99,30 +92,19 @@ impl Machine {
     }
 
     fn request_writes(&mut self, writes: Vec<Write>, are_independent: bool, then: Pending) {
-        self.number += 1;
-        self.pending = Some(then);
-        let number = self.number;
-        self.effects.push(Effect::Persist {
-            number,
-            writes,
-            are_independent,
-        });
+        self.effects
+            .push(self.store.start_write(writes, are_independent, then));
     }
 
     /// A founder has nothing on its disk.
     pub(super) fn persist_first(&mut self) {
         let mut writes = whole(&self.identity, self.engine.log());
-        writes.push(self.store_notes());
+        writes.push(self.store.notes_write(self.notes));
         self.persist(writes, Pending::Nothing);
     }
 
-    fn store_notes(&mut self) -> Write {
-        self.stored_notes = self.notes;
-        record::of_notes(&self.notes)
-    }
-
     pub(super) fn persisted(&mut self) {
-        match self.pending.take() {
+        match self.store.finish_write() {
             Some(Pending::Turn(turn)) => self.finish(*turn),
             Some(Pending::Members(progress)) => self.tell(*progress),
             Some(Pending::Log(beginning)) => self.install(*beginning),
@@ -207,9 +189,9 @@ impl Machine {
         answers: Vec<Answered>,
         client: Option<u64>,
     ) {
-        let mut writes: Vec<Write> = record::without_entries(self.held.clone()).collect();
+        let mut writes = self.store.entry_deletions();
         writes.extend(whole(&identity, &log));
-        writes.push(self.store_notes());
+        writes.push(self.store.notes_write(self.notes));
         match Engine::new(identity.raft_id, log) {
             Ok(engine) => {
                 let beginning = NewLog {
@@ -231,17 +213,14 @@ impl Machine {
     fn install(&mut self, beginning: NewLog) {
         self.identity = beginning.identity;
         self.engine = beginning.engine;
-        let first = self.engine.log().floor().0 + 1;
-        self.held = first..first;
+        self.store.reset_entries(self.engine.log());
         self.adoption = None;
         self.merge = super::MergeProgress::default();
-        self.farewell = None;
-        self.lost = 0;
-        self.announce_soon();
-        self.wanted.clear();
-        self.leaving.clear();
-        self.routes.clear();
-        self.leader = 0;
+        self.departure.cancel_step_down();
+        self.contact.log_replaced();
+        self.membership.announce_soon();
+        self.membership.clear();
+        self.peers.clear_routes();
         self.freshness.begin();
         self.ask_log_instead();
         self.note_place();

@@ -1,0 +1,100 @@
+//! Tracks what the metadata store holds, and the one write that may be in flight.
+
+use std::ops::Range;
+
+use super::Effect;
+use super::turns::Pending;
+use crate::raft::{Log, Turn};
+use crate::record::{self, Notes, Write};
+
+/// The state machine's record of its durable state.
+#[derive(Debug)]
+pub(super) struct StoreState {
+    /// Indexes of the stored Raft entries.
+    entries: Range<u64>,
+    /// The notes that were last written.
+    notes: Notes,
+    /// Sequence number of the latest [`Effect::Persist`].
+    write_number: u64,
+    /// What to do when that write is durable.
+    pending: Option<Pending>,
+}
+
+impl StoreState {
+    pub(super) fn new(entries: Range<u64>, notes: Notes) -> StoreState {
+        StoreState {
+            entries,
+            notes,
+            write_number: 0,
+            pending: None,
+        }
+    }
+
+    pub(super) fn is_writing(&self) -> bool {
+        self.pending.is_some()
+    }
+
+    /// Whether `number` identifies the write in flight.
+    pub(super) fn awaits(&self, number: u64) -> bool {
+        self.is_writing() && number == self.write_number
+    }
+
+    /// Starts a write and returns the effect that requests it.
+    pub(super) fn start_write(
+        &mut self,
+        writes: Vec<Write>,
+        are_independent: bool,
+        then: Pending,
+    ) -> Effect {
+        self.write_number += 1;
+        self.pending = Some(then);
+        Effect::Persist {
+            number: self.write_number,
+            writes,
+            are_independent,
+        }
+    }
+
+    /// Completes the write in flight and returns its continuation.
+    pub(super) fn finish_write(&mut self) -> Option<Pending> {
+        self.pending.take()
+    }
+
+    /// Returns the writes for one Raft `Ready`, and whether a crash may safely keep only some of them.
+    pub(super) fn ready_writes(&mut self, ready: &Turn, log: &Log) -> (Vec<Write>, bool) {
+        let are_independent = record::is_independent(&ready.stored, &self.entries);
+        (
+            record::of_turn(&ready.stored, log, &mut self.entries),
+            are_independent,
+        )
+    }
+
+    /// Returns the writes that replace the `compacted` entries with a snapshot.
+    pub(super) fn compaction_writes(&mut self, log: &Log, compacted: Range<u64>) -> Vec<Write> {
+        self.entries.start = compacted.end;
+        let mut writes = vec![record::of_state(log), record::of_hard(log.hard())];
+        writes.extend(record::without_entries(compacted));
+        writes
+    }
+
+    /// Returns the writes that delete every stored entry.
+    pub(super) fn entry_deletions(&self) -> Vec<Write> {
+        record::without_entries(self.entries.clone()).collect()
+    }
+
+    /// Records that `log`, which has no entries yet, has replaced the stored log.
+    pub(super) fn reset_entries(&mut self, log: &Log) {
+        let first = log.floor().0 + 1;
+        self.entries = first..first;
+    }
+
+    pub(super) fn has_notes(&self, notes: &Notes) -> bool {
+        self.notes == *notes
+    }
+
+    /// Returns the write that stores `notes`.
+    pub(super) fn notes_write(&mut self, notes: Notes) -> Write {
+        self.notes = notes;
+        record::of_notes(&notes)
+    }
+}

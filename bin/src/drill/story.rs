@@ -4,7 +4,9 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use almandine_probe::{Watch, Writer, wait_for, wait_until};
+use almandine_probe::{
+    Deployment, Watch, Writer, under_load, wait_for, wait_for_writes, wait_until,
+};
 use almandine_storage::Rng;
 
 use super::flags::Options;
@@ -20,8 +22,7 @@ const WRITES_MAX: usize = 1000;
 const SETTLED: Duration = Duration::from_secs(1);
 /// Writes by which the cluster has gone on.
 const WRITES_AFTER: u64 = 20;
-/// How long so many writes may take.
-const WRITES_TIME: Duration = Duration::from_secs(60);
+
 /// How long the cluster may take no writes after a kill.
 const GAP_MAX: Duration = Duration::from_secs(15);
 /// How long a killed node may take until it follows.
@@ -141,20 +142,7 @@ impl DrillRun<'_> {
     fn failover(&mut self, writers: &mut [Writer], writes: u64) -> Result<(), String> {
         let watch = Watch::new(1);
         let killed = self.stage.primary()?;
-        let mut row = thread::scope(|scope| {
-            let threads: Vec<_> = writers
-                .iter_mut()
-                .map(|writer| scope.spawn(|| writer.write(&watch).inspect_err(|_| watch.end())))
-                .collect();
-            let row = self.act(killed, writes, &watch);
-            watch.end();
-            for thread in threads {
-                thread
-                    .join()
-                    .map_err(|_| "a writer panicked".to_owned())??;
-            }
-            row
-        })?;
+        let mut row = under_load(writers, &watch, || self.act(killed, writes, &watch))?;
         self.compare(writers, killed, &watch, &mut row)?;
         self.report.row(row);
         Ok(())
@@ -163,7 +151,7 @@ impl DrillRun<'_> {
     fn act(&mut self, killed: usize, writes: u64, watch: &Watch) -> Result<Failover, String> {
         let name = self.stage.nodes.name(killed).to_owned();
         let begun = Instant::now();
-        wait_for_writes(watch, writes)?;
+        wait_for_writes(watch, 0, writes)?;
         thread::sleep(SETTLED.saturating_sub(begun.elapsed()));
         self.report.step(&format!(
             "{} writes are answered; kill -9 of {name}",
@@ -182,11 +170,11 @@ impl DrillRun<'_> {
             "writes go on {:.3} s after the kill; {roles}",
             gap.as_secs_f64()
         ));
-        wait_for_writes(watch, WRITES_AFTER)?;
+        wait_for_writes(watch, 0, WRITES_AFTER)?;
         let begun = Instant::now();
         self.report.step(&format!("{name} is started again"));
         self.stage.nodes.start(killed)?;
-        if !wait_until(RETURN_MAX, || self.stage.follows(killed)) {
+        if !wait_until(RETURN_MAX, || self.stage.is_replicating(killed)) {
             return Err(format!(
                 "{name} does not follow {} s after its start; {}",
                 RETURN_MAX.as_secs(),
@@ -200,7 +188,7 @@ impl DrillRun<'_> {
             in_sync.as_secs_f64()
         ));
         self.stage.wait_until_whole()?;
-        wait_for_writes(watch, WRITES_AFTER)?;
+        wait_for_writes(watch, 0, WRITES_AFTER)?;
         let leader = self.stage.nodes.name(self.stage.primary()?);
         Ok(Failover {
             story: self.story.name(),
@@ -248,18 +236,5 @@ impl DrillRun<'_> {
             self.stage.nodes.name(primary)
         ));
         Ok(())
-    }
-}
-
-/// Waits for so many more.
-fn wait_for_writes(watch: &Watch, count: u64) -> Result<(), String> {
-    let wanted = watch.count(0) + count;
-    let is_over = || watch.is_over() || watch.count(0) >= wanted;
-    match wait_until(WRITES_TIME, is_over) && watch.count(0) >= wanted {
-        true => Ok(()),
-        false => Err(format!(
-            "{} writes of this failover are answered, of {wanted} that should be",
-            watch.count(0)
-        )),
     }
 }

@@ -14,7 +14,9 @@
 //! keys half a script.
 
 mod client;
+mod deployment;
 mod history;
+mod load;
 mod numbers;
 mod ports;
 mod wait;
@@ -24,7 +26,9 @@ mod writer;
 pub use almandine_protocol::Value;
 
 pub use client::{Client, ClientError};
+pub use deployment::{Deployment, RaftStatus};
 pub use history::Found;
+pub use load::{under_load, wait_for_writes};
 pub use ports::free_port;
 pub use wait::{wait_for, wait_until};
 pub use watch::Watch;

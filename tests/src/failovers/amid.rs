@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use almandine_probe::Watch;
+use almandine_probe::{Deployment, Watch};
 
 use super::stage::{PATIENCE, Stage};
 use super::story::Play;
@@ -43,7 +43,7 @@ impl Play<'_> {
                 is_amid && sys::signal(pid, libc::SIGKILL).is_ok()
             });
             let started = self.stage.cluster.restart(copying);
-            let follows = |stage: &Stage| stage.follows(copying);
+            let follows = |stage: &Stage| stage.is_replicating(copying);
             let copied = started.and_then(|()| self.stage.wait("it has its copy", follows));
             has_copied.store(true, Ordering::Release);
             let is_amid = killer.join().map_err(|_| "panicked".to_owned())?;

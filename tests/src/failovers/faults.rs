@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use almandine_probe::Watch;
+use almandine_probe::{Deployment, Watch};
 
 use super::Story;
 use super::stage::{PATIENCE, Stage};
@@ -78,8 +78,9 @@ impl Play<'_> {
     }
 
     pub(super) fn become_whole(&mut self, victim: usize, begun: Instant) -> Result<(), String> {
-        self.stage
-            .wait("the old primary follows", |stage| stage.follows(victim))?;
+        self.stage.wait("the old primary follows", |stage| {
+            stage.is_replicating(victim)
+        })?;
         self.report.following.add(begun.elapsed());
         self.stage.wait_until_whole()?;
         self.report.whole.add(begun.elapsed());

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use almandine_cluster::topology::AckMode;
-use almandine_probe::{Watch, Writer};
+use almandine_probe::{Deployment, Watch, Writer, wait_for_writes};
 use almandine_storage::Rng;
 
 use super::cast::Cast;
@@ -191,7 +191,7 @@ impl Soak<'_> {
     /// One fault after the other; everything is whole at the end.
     fn suffer(&mut self, watch: &Watch) -> Result<(), String> {
         for shard in 0..SHARDS {
-            self.stage.wait_for_writes(watch, shard, 1)?;
+            wait_for_writes(watch, shard, 1)?;
             watch.mark(shard);
         }
         for _ in 0..self.plan.faults {
@@ -205,7 +205,7 @@ impl Soak<'_> {
         self.stage.wait_until_whole()?;
         self.report.whole = self.report.whole.max(begun.elapsed());
         for shard in 0..SHARDS {
-            self.stage.wait_for_writes(watch, shard, 1)?;
+            wait_for_writes(watch, shard, 1)?;
             self.report.gap = self.report.gap.max(watch.gap(shard));
         }
         Ok(())
@@ -268,7 +268,7 @@ impl Soak<'_> {
     fn command(&mut self, line: &str) -> Result<(), String> {
         let shard = self.rng.below(SHARDS);
         let mut members = self.stage.members(shard).iter().copied();
-        let Some(replica) = members.find(|member| self.stage.follows(*member)) else {
+        let Some(replica) = members.find(|member| self.stage.is_replicating(*member)) else {
             self.report.refused += 1;
             return Ok(());
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use almandine_cluster::slot::{SLOTS, Slot};
 use almandine_cluster::topology::AckMode;
-use almandine_probe::Watch;
+use almandine_probe::{Deployment, Watch};
 use almandine_storage::Rng;
 
 use super::cast::Cast;
@@ -40,6 +40,12 @@ fn voters_among(nodes: usize) -> usize {
     match nodes {
         2 => 2,
         nodes => VOTERS_MAX.min(nodes - (nodes + 1) % 2),
+    }
+}
+
+impl Deployment for Stage {
+    fn query(&self, node: usize, command: &str) -> Option<Value> {
+        self.cluster.try_call(node, command).ok()
     }
 }
 
@@ -88,7 +94,9 @@ impl Stage {
         if cast.formation == Formation::Cluster {
             stage.wait("all know each other", |stage| {
                 // Who holds no data is shown to nobody.
-                (0..count).all(|number| stage.known(number) == Some(count))
+                (0..count).all(|number| {
+                    stage.cluster_info(number, "cluster_known_nodes") == Some(count as u64)
+                })
             })?;
             stage.divide();
         }
@@ -177,14 +185,7 @@ impl Stage {
                     .parse()
                     .ok();
             }
-            let info = self
-                .cluster
-                .try_call(*number, "CLUSTER INFO")
-                .ok()?
-                .text()?;
-            let mut lines = info.lines();
-            let epoch = lines.find_map(|line| line.strip_prefix("cluster_current_epoch:"))?;
-            epoch.trim().parse().ok()
+            self.cluster_info(*number, "cluster_current_epoch")
         });
         epochs
             .max()
@@ -199,35 +200,6 @@ impl Stage {
     pub(super) fn add_member(&mut self, shard: usize, number: usize) {
         self.shards[shard].push(number);
         self.voters = voters_among(self.cluster.count());
-    }
-
-    pub(super) fn wait(
-        &self,
-        what: &str,
-        mut is_so: impl FnMut(&Stage) -> bool,
-    ) -> Result<(), String> {
-        match wait_until(PATIENCE, || is_so(self)) {
-            true => Ok(()),
-            false => Err(format!("it does not come to that: {what}")),
-        }
-    }
-
-    /// Writes that a shard takes, so many more.
-    pub(super) fn wait_for_writes(
-        &self,
-        watch: &Watch,
-        shard: usize,
-        count: u64,
-    ) -> Result<(), String> {
-        let wanted = watch.count(shard) + count;
-        let is_over = || watch.is_over() || watch.count(shard) >= wanted;
-        if !wait_until(PATIENCE, is_over) || watch.is_over() {
-            let now = watch.count(shard);
-            return Err(format!(
-                "shard {shard} has taken {now} writes of this round, of {wanted}"
-            ));
-        }
-        Ok(())
     }
 
     /// Nobody has answered for a shard but those who came to lead it, one after the other, since the highest epoch was `epoch`.
@@ -259,7 +231,7 @@ impl Stage {
                 return Some(format!("shard {shard} has no primary, or two"));
             };
             let mut others = members.iter().filter(|member| **member != primary);
-            if let Some(other) = others.find(|member| !self.follows(**member)) {
+            if let Some(other) = others.find(|member| !self.is_replicating(**member)) {
                 return Some(format!("node {other} does not follow {primary}"));
             }
             let in_sync = self.in_sync(primary);
@@ -323,39 +295,12 @@ impl Stage {
     pub(super) fn primary_other_than(&self, shard: usize, number: usize) -> Option<usize> {
         let members = self.shards[shard].iter().copied();
         let mut others = members.filter(|member| *member != number);
-        others.find(|member| self.role(*member).first() == Some(&Value::bulk("master")))
+        others.find(|member| self.is_primary(*member))
     }
 
     /// Whoever leads the shard by its own word; it leads alone.
     pub(super) fn primary(&self, shard: usize) -> Result<usize, String> {
-        let members = self.shards[shard].iter().copied();
-        let primaries: Vec<usize> = members
-            .filter(|member| self.role(*member).first() == Some(&Value::bulk("master")))
-            .collect();
-        match primaries[..] {
-            [primary] => Ok(primary),
-            _ => Err(format!("{primaries:?} lead shard {shard}")),
-        }
-    }
-
-    /// Whether a node has the stream of its primary.
-    pub(super) fn follows(&self, number: usize) -> bool {
-        let role = self.role(number);
-        role.first() == Some(&Value::bulk("slave"))
-            && role.get(3) == Some(&Value::bulk("connected"))
-    }
-
-    fn role(&self, number: usize) -> Vec<Value> {
-        let role = self.cluster.try_call(number, "ROLE").ok();
-        role.and_then(Value::elements).unwrap_or_default()
-    }
-
-    /// How many nodes a node knows.
-    fn known(&self, number: usize) -> Option<usize> {
-        let info = self.cluster.try_call(number, "CLUSTER INFO").ok()?.text()?;
-        let mut lines = info.lines();
-        let count = lines.find_map(|line| line.strip_prefix("cluster_known_nodes:"))?;
-        count.trim().parse().ok()
+        self.primary_among(self.shards[shard].iter().copied())
     }
 
     /// Who leads the log, and how many vote.
@@ -365,14 +310,8 @@ impl Stage {
             let leader = Some(field("group_leader")).filter(|leader| !leader.is_empty());
             return Some((leader, field("group_voters").parse().ok()?));
         }
-        let voters = self.cluster.try_call(number, "CLUSTER VOTERS").ok()?;
-        let voters = voters.elements()?;
-        let after = |name: &str| {
-            let at = voters.iter().position(|word| *word == Value::bulk(name));
-            voters.get(at? + 1).cloned()
-        };
-        let count = after("voters")?.elements()?.len();
-        Some((after("leader")?.text(), count))
+        self.raft_status(number)
+            .map(|raft| (raft.leader, raft.voters))
     }
 
     /// Whether a node leads the log.
@@ -383,12 +322,8 @@ impl Stage {
 
     /// Whether all nodes of every shard hold the same.
     pub(super) fn is_same_everywhere(&self) -> bool {
-        let digest = |number: &usize| self.cluster.try_call(*number, "DEBUG DIGEST").ok();
-        self.shards.iter().all(|members| {
-            let digests: Vec<_> = members.iter().map(digest).collect();
-            digests
-                .iter()
-                .all(|other| other.is_some() && *other == digests[0])
-        })
+        self.shards
+            .iter()
+            .all(|members| self.have_same_data(members.iter().copied()))
     }
 }

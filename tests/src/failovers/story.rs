@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use almandine_probe::{Found, Watch, Writer};
+use almandine_probe::{Deployment, Found, Watch, Writer, under_load, wait_for_writes};
 use almandine_storage::Rng;
 
 use super::stage::{PATIENCE, Stage};
@@ -96,16 +96,7 @@ impl Play<'_> {
                 let (key, watch) = (&keys[shard], &watch);
                 scope.spawn(move || readers::read(address, shard, key, watch));
             }
-            let threads: Vec<_> = writers
-                .iter_mut()
-                .map(|writer| scope.spawn(|| writer.write(&watch).inspect_err(|_| watch.end())))
-                .collect();
-            let killed = self.act(shard, &watch);
-            watch.end();
-            for thread in threads {
-                thread.join().map_err(|_| "panicked".to_owned())??;
-            }
-            killed
+            under_load(writers, &watch, || self.act(shard, &watch))
         })?;
         self.compare(writers, &watch, &killed)?;
         self.stage.compare_turns(&watch, epoch)?;
@@ -150,7 +141,7 @@ impl Play<'_> {
     /// So many more in every shard.
     pub(super) fn wait_for_writes(&self, watch: &Watch, count: u64) -> Result<(), String> {
         for shard in 0..self.plan.shards {
-            self.stage.wait_for_writes(watch, shard, count)?;
+            wait_for_writes(watch, shard, count)?;
         }
         Ok(())
     }

@@ -1,0 +1,47 @@
+//! Runs a fault while writers keep a deployment busy.
+
+use std::thread;
+use std::time::Duration;
+
+use crate::{Watch, Writer, wait_until};
+
+const WRITES_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs each writer on a thread until `action` returns.
+///
+/// # Errors
+/// The error of a writer, or else that of `action`.
+pub fn under_load<T>(
+    writers: &mut [Writer],
+    watch: &Watch,
+    action: impl FnOnce() -> Result<T, String>,
+) -> Result<T, String> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = writers
+            .iter_mut()
+            .map(|writer| scope.spawn(|| writer.write(watch).inspect_err(|_| watch.end())))
+            .collect();
+        let result = action();
+        watch.end();
+        for thread in threads {
+            thread.join().map_err(|_| "a writer panicked")??;
+        }
+        result
+    })
+}
+
+/// Waits until `shard` has acknowledged `count` more writes.
+///
+/// # Errors
+/// A timeout, or the writers have stopped.
+pub fn wait_for_writes(watch: &Watch, shard: usize, count: u64) -> Result<(), String> {
+    let wanted = watch.count(shard) + count;
+    let is_done = || watch.is_over() || watch.count(shard) >= wanted;
+    match wait_until(WRITES_TIMEOUT, is_done) && !watch.is_over() {
+        true => Ok(()),
+        false => Err(format!(
+            "shard {shard} acknowledged only {} of {wanted} writes",
+            watch.count(shard)
+        )),
+    }
+}

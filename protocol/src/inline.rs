@@ -8,6 +8,7 @@
 //! A closing quote ends its word: a blank or the end of the line must follow.
 
 use crate::errors::ProtocolError;
+use crate::quoting::unquote;
 use crate::request::Span;
 
 /// Cuts `line` (without its line end) into words. Their bytes are appended to `text`, their places in it to `spans`. On
@@ -35,8 +36,9 @@ fn word<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8], Protocol
     while let Some((&first, after)) = rest.split_first() {
         match first {
             b' ' | b'\n' | b'\r' | b'\t' => break,
-            b'"' => return ended(double_quoted(after, text)?),
-            b'\'' => return ended(single_quoted(after, text)?),
+            b'"' | b'\'' => {
+                return ended(unquote(rest, text).ok_or(ProtocolError::UnbalancedQuotes)?);
+            }
             byte => text.push(byte),
         }
         rest = after;
@@ -49,65 +51,6 @@ fn ended(rest: &[u8]) -> Result<&[u8], ProtocolError> {
     match rest.first() {
         Some(byte) if !is_space(*byte) => Err(ProtocolError::UnbalancedQuotes),
         _ => Ok(rest),
-    }
-}
-
-fn double_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8], ProtocolError> {
-    loop {
-        rest = match rest {
-            [b'\\', b'x', high, low, after @ ..]
-                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
-            {
-                text.push(hex(*high) << 4 | hex(*low));
-                after
-            }
-            [b'\\', escaped, after @ ..] => {
-                text.push(unescape(*escaped));
-                after
-            }
-            [b'"', after @ ..] => return Ok(after),
-            [byte, after @ ..] => {
-                text.push(*byte);
-                after
-            }
-            [] => return Err(ProtocolError::UnbalancedQuotes),
-        }
-    }
-}
-
-fn single_quoted<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8], ProtocolError> {
-    loop {
-        rest = match rest {
-            [b'\\', b'\'', after @ ..] => {
-                text.push(b'\'');
-                after
-            }
-            [b'\'', after @ ..] => return Ok(after),
-            [byte, after @ ..] => {
-                text.push(*byte);
-                after
-            }
-            [] => return Err(ProtocolError::UnbalancedQuotes),
-        }
-    }
-}
-
-fn unescape(byte: u8) -> u8 {
-    match byte {
-        b'n' => b'\n',
-        b'r' => b'\r',
-        b't' => b'\t',
-        b'a' => 0x07,
-        b'b' => 0x08,
-        other => other,
-    }
-}
-
-/// The value of a digit that is known to be hexadecimal.
-fn hex(digit: u8) -> u8 {
-    match digit {
-        b'0'..=b'9' => digit - b'0',
-        _ => (digit | 0x20) - b'a' + 10,
     }
 }
 

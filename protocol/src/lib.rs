@@ -21,6 +21,7 @@ pub mod errors;
 mod inline;
 pub mod limits;
 pub mod number;
+pub mod quoting;
 pub mod reply;
 pub mod request;
 mod small;

@@ -1,5 +1,7 @@
 //! A line as one types it into redis-cli, to arguments and back.
 
+use almandine_protocol::quoting;
+
 /// The arguments of `line`, which redis-cli's rules separate: blanks, `"a\x00b"`, `'a'`. Beyond those, `"ab"*3` repeats.
 /// The error says what is wrong.
 pub fn split(line: &str) -> Result<Vec<Vec<u8>>, String> {
@@ -18,23 +20,9 @@ pub fn split(line: &str) -> Result<Vec<Vec<u8>>, String> {
 
 /// `text` in double quotes, as redis-cli prints it.
 pub fn quote(text: &[u8]) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    out.push('"');
-    for byte in text {
-        match byte {
-            b'\\' => out.push_str("\\\\"),
-            b'"' => out.push_str("\\\""),
-            b'\n' => out.push_str("\\n"),
-            b'\r' => out.push_str("\\r"),
-            b'\t' => out.push_str("\\t"),
-            0x07 => out.push_str("\\a"),
-            0x08 => out.push_str("\\b"),
-            b' '..=b'~' => out.push(char::from(*byte)),
-            _ => out.push_str(&format!("\\x{byte:02x}")),
-        }
-    }
-    out.push('"');
-    out
+    let mut out = Vec::new();
+    quoting::quote(&mut out, text);
+    String::from_utf8_lossy(&out).into_owned()
 }
 
 /// `args` as a line that [`split`] reads back.
@@ -42,41 +30,19 @@ pub fn join<A: AsRef<[u8]>>(args: &[A]) -> String {
     let words: Vec<String> = args
         .iter()
         .map(|arg| {
-            let arg = arg.as_ref();
-            let plain = |byte: &u8| byte.is_ascii_graphic() && !b"\"'\\".contains(byte);
-            match !arg.is_empty() && arg.iter().all(plain) {
-                true => String::from_utf8_lossy(arg).into_owned(),
-                false => quote(arg),
-            }
+            let mut word = Vec::new();
+            quoting::write_word(&mut word, arg.as_ref());
+            String::from_utf8_lossy(&word).into_owned()
         })
         .collect();
     words.join(" ")
 }
 
-/// The string that begins with the double quote at the start of `text`, and what follows it.
+/// Returns the quoted string at the start of `text`, repeated as a `*3` suffix requires, and the text after it.
 pub(super) fn quoted(text: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
     let mut word = Vec::new();
-    let mut rest = text.get(1..).unwrap_or_default();
-    loop {
-        match rest {
-            [] => return Err("a quote is not closed".to_owned()),
-            [b'"', after @ ..] => return repeated(word, after),
-            [b'\\', b'x', high, low, after @ ..]
-                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
-            {
-                word.push(hex(*high) * 16 + hex(*low));
-                rest = after;
-            }
-            [b'\\', escaped, after @ ..] => {
-                word.push(unescaped(*escaped));
-                rest = after;
-            }
-            [byte, after @ ..] => {
-                word.push(*byte);
-                rest = after;
-            }
-        }
-    }
+    let after = quoting::unquote(text, &mut word).ok_or("a quote is not closed")?;
+    repeated(word, after)
 }
 
 fn next_word(text: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
@@ -86,18 +52,13 @@ fn next_word(text: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
         match rest {
             [] => return Ok((word, rest)),
             [byte, ..] if byte.is_ascii_whitespace() => return Ok((word, rest)),
-            [b'"', ..] => {
+            [b'"' | b'\'', ..] => {
                 let (part, after) = quoted(rest)?;
                 ends_word(after)?;
                 word.extend(part);
                 rest = after;
             }
-            [b'\'', after @ ..] => {
-                let (part, after) = single_quoted(after)?;
-                ends_word(after)?;
-                word.extend(part);
-                rest = after;
-            }
+
             [byte, after @ ..] => {
                 word.push(*byte);
                 rest = after;
@@ -115,25 +76,6 @@ fn ends_word(rest: &[u8]) -> Result<(), String> {
     }
 }
 
-fn single_quoted(text: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
-    let mut word = Vec::new();
-    let mut rest = text;
-    loop {
-        match rest {
-            [] => return Err("a quote is not closed".to_owned()),
-            [b'\'', after @ ..] => return Ok((word, after)),
-            [b'\\', b'\'', after @ ..] => {
-                word.push(b'\'');
-                rest = after;
-            }
-            [byte, after @ ..] => {
-                word.push(*byte);
-                rest = after;
-            }
-        }
-    }
-}
-
 /// Applies a `*3` after a closing quote.
 fn repeated(word: Vec<u8>, after: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
     let [b'*', digits @ ..] = after else {
@@ -148,25 +90,6 @@ fn repeated(word: Vec<u8>, after: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
         .and_then(|digits| digits.parse().ok())
         .ok_or("a number must follow \"...\"*")?;
     Ok((word.repeat(times), &digits[end..]))
-}
-
-fn unescaped(byte: u8) -> u8 {
-    match byte {
-        b'n' => b'\n',
-        b'r' => b'\r',
-        b't' => b'\t',
-        b'a' => 0x07,
-        b'b' => 0x08,
-        other => other,
-    }
-}
-
-fn hex(digit: u8) -> u8 {
-    match digit {
-        b'0'..=b'9' => digit - b'0',
-        b'a'..=b'f' => digit - b'a' + 10,
-        _ => digit - b'A' + 10,
-    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use almandine_catalog::params::layers::Layers;
 use almandine_catalog::params::rewrite::{Accounts, Extent, rewritten};
 use almandine_catalog::params::{Effect, Params, TABLE, conf};
 use almandine_engine::commands::table;
+use almandine_protocol::quoting;
 
 use crate::Dice;
 use crate::inputs;
@@ -176,7 +177,7 @@ fn words_are_read_as_they_were_written() {
         let words: Vec<Vec<u8>> = (0..dice.below(5)).map(|_| dice.bytes(12)).collect();
         let mut line = Vec::new();
         for word in &words {
-            conf::write_word(&mut line, word);
+            quoting::write_word(&mut line, word);
             line.push(b' ');
         }
         assert_eq!(

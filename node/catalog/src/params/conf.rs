@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use almandine_protocol::quoting::unquote;
 use almandine_storage::glob;
 
 use crate::params::text::{column, decoded, lines};
@@ -261,7 +262,7 @@ pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, usize> {
                 continue;
             }
             let quote = i;
-            i += quoted(&line[quote..], &mut word).ok_or(quote)?;
+            i = line.len() - unquote(&line[quote..], &mut word).ok_or(quote)?.len();
             if line.get(i).is_some_and(|byte| !is_blank(*byte)) {
                 return Err(quote);
             }
@@ -270,74 +271,10 @@ pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, usize> {
     }
 }
 
-/// Appends the text of a quoted part that begins `line`; its length with the quotes.
-fn quoted(line: &[u8], word: &mut Vec<u8>) -> Option<usize> {
-    let quote = line[0];
-    let mut i = 1;
-    loop {
-        match (quote, &line[i..]) {
-            (_, []) => return None,
-            (_, [byte, ..]) if *byte == quote => return Some(i + 1),
-            (b'"', [b'\\', b'x', high, low, ..])
-                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
-            {
-                let hex = |digit: u8| (digit as char).to_digit(16).unwrap_or(0) as u8;
-                word.push(hex(*high) << 4 | hex(*low));
-                i += 4;
-            }
-            (b'"', [b'\\', escaped, ..]) => {
-                word.push(match escaped {
-                    b'n' => b'\n',
-                    b'r' => b'\r',
-                    b't' => b'\t',
-                    b'b' => 8,
-                    b'a' => 7,
-                    other => *other,
-                });
-                i += 2;
-            }
-            (b'\'', [b'\\', b'\'', ..]) => {
-                word.push(b'\'');
-                i += 2;
-            }
-            (_, [byte, ..]) => {
-                word.push(*byte);
-                i += 1;
-            }
-        }
-    }
-}
-
-/// Appends a word so that [`split`] reads it back: in quotes where it needs them.
-pub fn write_word(out: &mut Vec<u8>, word: &[u8]) {
-    let is_plain = |byte: &u8| byte.is_ascii_graphic() && !b"\"'\\".contains(byte);
-    if !word.is_empty() && word.iter().all(is_plain) {
-        return out.extend_from_slice(word);
-    }
-    quote(out, word);
-}
-
-/// Appends a word in quotes, as Redis prints strings for people.
-pub fn quote(out: &mut Vec<u8>, word: &[u8]) {
-    out.push(b'"');
-    for byte in word {
-        match byte {
-            b'"' | b'\\' => out.extend_from_slice(&[b'\\', *byte]),
-            b'\n' => out.extend_from_slice(b"\\n"),
-            b'\r' => out.extend_from_slice(b"\\r"),
-            b'\t' => out.extend_from_slice(b"\\t"),
-            7 => out.extend_from_slice(b"\\a"),
-            8 => out.extend_from_slice(b"\\b"),
-            b' ' => out.push(b' '),
-            byte if byte.is_ascii_graphic() => out.push(*byte),
-            byte => crate::params::kind::append(out, format_args!("\\x{byte:02x}")),
-        }
-    }
-    out.push(b'"');
-}
-
 #[cfg(test)]
 mod tests {
+    use almandine_protocol::quoting::write_word;
+
     use super::*;
 
     fn words(line: &str) -> Result<Vec<String>, usize> {

@@ -1,5 +1,7 @@
 //! Where values come from: default < file < environment < flag.
 
+use almandine_protocol::quoting;
+
 use std::fmt;
 use std::path::Path;
 
@@ -82,7 +84,7 @@ impl Layers {
         let mut lines = Vec::new();
         for pattern in patterns {
             lines.extend_from_slice(b"include ");
-            conf::write_word(&mut lines, pattern);
+            quoting::write_word(&mut lines, pattern);
             lines.push(b'\n');
         }
         self.directives(conf::directives(&lines)?)

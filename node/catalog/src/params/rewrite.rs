@@ -6,9 +6,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use almandine_protocol::quoting::write_word;
 use almandine_storage::disk::sync_parent;
 
-use crate::params::conf::{split, write_word};
+use crate::params::conf::split;
 use crate::params::entry::Param;
 use crate::params::orders::{self, Order};
 use crate::params::text::{decoded, lines as lines_of};

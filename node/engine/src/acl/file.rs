@@ -12,6 +12,7 @@ use almandine_catalog::params::layers::Account;
 use almandine_catalog::params::orders::AccountKind;
 use almandine_catalog::params::rewrite::{self, AccountLine};
 use almandine_catalog::params::{Params, text};
+use almandine_protocol::quoting;
 
 use super::rules::{join_selectors, without_password};
 use super::selector::Reader;
@@ -344,7 +345,7 @@ fn quoted(line: &[u8]) -> Vec<u8> {
         if number > 0 {
             text.push(b' ');
         }
-        conf::write_word(&mut text, word);
+        quoting::write_word(&mut text, word);
     }
     text
 }

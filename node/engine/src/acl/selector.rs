@@ -1,6 +1,6 @@
 //! One set of rules: a command is allowed by it whole or not at all.
 
-use almandine_catalog::params::conf;
+use almandine_protocol::quoting;
 
 use super::Defaults;
 use super::channels::Channels;
@@ -81,7 +81,7 @@ impl Selector {
             }
             match reader {
                 Reader::People => line.extend_from_slice(word),
-                Reader::File => conf::write_word(&mut line, word),
+                Reader::File => quoting::write_word(&mut line, word),
             }
         }
         line.push(b')');

@@ -43,6 +43,8 @@ pub struct Cluster {
     cluster_view: ArcSwap<ClusterView>,
     heard: Mutex<Heard>,
     holds_keys: AtomicBool,
+    /// How many FAILOVER commands the shard has sent to `ConfigActor`.
+    switchovers_requested: AtomicU64,
     /// Milliseconds of [`Node::uptime_ms`](crate::node::Node::uptime_ms) until which this node may act as a primary; 0 = it may
     /// not.
     lease_ms: AtomicU64,
@@ -100,6 +102,8 @@ pub struct Heard {
     pub hand_over_state: &'static str,
     /// FAILOVER was said to this node, the primary of a replication group, and nobody has taken its place yet.
     pub is_switching: bool,
+    /// How many FAILOVER commands `ConfigActor` has received.
+    pub switchovers_received: u64,
     /// The last failover of each shard that was heard of.
     pub successions: BTreeMap<ShardId, Succession>,
     /// Where others answer clients of Sentinel.
@@ -174,6 +178,7 @@ impl Cluster {
             heard: Mutex::default(),
             holds_keys: AtomicBool::new(false),
             lease_ms: AtomicU64::new(0),
+            switchovers_requested: AtomicU64::new(0),
             awaits_company: AtomicBool::new(false),
             wholeness: AtomicU8::new(UNKNOWN),
             is_new,
@@ -215,6 +220,17 @@ impl Cluster {
     /// Whether the node is to meet others before it leads anybody. It must be said before the node has its first lease.
     pub fn set_awaits_company(&self, awaits_company: bool) {
         self.awaits_company.store(awaits_company, Ordering::Release);
+    }
+
+    /// Records that a FAILOVER command is on its way to `ConfigActor`.
+    pub(crate) fn count_switchover_request(&self) {
+        self.switchovers_requested.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Whether a switchover is requested or in progress. `status` is the locked result of [`Cluster::heard`].
+    pub(crate) fn has_switchover(&self, status: &Heard) -> bool {
+        status.is_switching
+            || self.switchovers_requested.load(Ordering::Relaxed) > status.switchovers_received
     }
 
     /// It may until then; 0 = it may not.

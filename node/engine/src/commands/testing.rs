@@ -5,6 +5,7 @@ use std::sync::Arc;
 use almandine_catalog::events::Class;
 use almandine_catalog::params::Params;
 use almandine_catalog::{Args, index};
+use almandine_protocol::quoting::unquote;
 use almandine_protocol::reply::Version;
 use almandine_protocol::{Reply, Span};
 use almandine_storage::{Access, Databases, Rng, SLOTS, Thresholds};
@@ -217,7 +218,11 @@ pub(crate) fn words(line: &str) -> Vec<Vec<u8>> {
     let mut rest = line.trim_start();
     while let Some(first) = rest.chars().next() {
         let (word, end) = match first {
-            '"' => quoted(rest),
+            '"' => {
+                let mut word = Vec::new();
+                let after = unquote(rest.as_bytes(), &mut word).expect("a closing quote");
+                (word, rest.len() - after.len())
+            }
             _ => {
                 let end = rest.find(' ').unwrap_or(rest.len());
                 (rest.as_bytes()[..end].to_vec(), end)
@@ -227,31 +232,4 @@ pub(crate) fn words(line: &str) -> Vec<Vec<u8>> {
         rest = rest[end..].trim_start();
     }
     words
-}
-
-/// Parses the quoted argument at the start of `text`. Returns it and the offset after it.
-fn quoted(text: &str) -> (Vec<u8>, usize) {
-    let bytes = text.as_bytes();
-    let mut word = Vec::new();
-    let mut at = 1;
-    while bytes[at] != b'"' {
-        if bytes[at] != b'\\' {
-            word.push(bytes[at]);
-            at += 1;
-            continue;
-        }
-        match bytes[at + 1] {
-            b'n' => word.push(b'\n'),
-            b'r' => word.push(b'\r'),
-            b't' => word.push(b'\t'),
-            b'x' => {
-                let digits = &text[at + 2..at + 4];
-                word.push(u8::from_str_radix(digits, 16).expect("two hex digits"));
-                at += 2;
-            }
-            other => word.push(other),
-        }
-        at += 2;
-    }
-    (word, at + 1)
 }

@@ -4,7 +4,7 @@ pub mod file_locks;
 pub mod lazyfree;
 pub mod orders;
 mod progress;
-pub(crate) mod role;
+pub mod role;
 pub mod saving;
 
 use std::path::PathBuf;

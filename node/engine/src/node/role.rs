@@ -15,11 +15,26 @@ use crate::clients::session::Replies;
 use crate::cluster::change::ClusterChange;
 use crate::journal::{Changes, Id};
 use crate::others::OtherClients;
-use crate::replication::{Failover, Plan};
+use crate::replication::{Failover, Plan, Upstream};
 use crate::stats::Stats;
 
 /// What a primary says first that has lost its data to a copy that never came.
 const FLUSHALL: &[u8] = b"*1\r\n$8\r\nFLUSHALL\r\n";
+
+/// A request to change the node's role. Raft decisions, REPLICAOF and FAILOVER all take this form.
+///
+/// `ConfigActor` sends it to the first shard's mailbox. Commands already run on that shard and apply it at once, because the next
+/// command of a transaction (typically CONFIG REWRITE) must see the new role.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RoleMessage {
+    BecomePrimary,
+    FollowPrimary {
+        host: String,
+        port: u16,
+    },
+    /// Become a replica whose primary is not known yet.
+    StandBy,
+}
 
 /// What a change of the role touches.
 pub(crate) struct RoleChange<'a> {
@@ -33,8 +48,17 @@ pub(crate) struct RoleChange<'a> {
 }
 
 impl RoleChange<'_> {
+    /// Changes the role. No other code does once the node has started.
+    pub(crate) fn apply(&mut self, message: &RoleMessage) {
+        match message {
+            RoleMessage::BecomePrimary => self.lead(),
+            RoleMessage::FollowPrimary { host, port } => self.follow(host, *port),
+            RoleMessage::StandBy => self.follow(Upstream::UNKNOWN, 0),
+        }
+    }
+
     /// The node is a replica from now on. Clients that wait in a blocking command wait for what only a primary can give them.
-    pub(crate) fn follow(&mut self, host: &str, port: u16) {
+    fn follow(&mut self, host: &str, port: u16) {
         if !self.node.replication.is_replica() {
             self.release_blocked();
         }
@@ -43,7 +67,7 @@ impl RoleChange<'_> {
     }
 
     /// The node is a primary from now on: a new term of the stream begins.
-    pub(crate) fn lead(&mut self) {
+    fn lead(&mut self) {
         if !self.node.replication.lead() {
             return;
         }
@@ -81,7 +105,10 @@ impl RoleChange<'_> {
         info!(host, port, "Failover target is synced, failing over");
         let in_progress = Failover::InProgress(host.clone(), port);
         self.node.replication.set_failover(in_progress);
-        self.follow(&host, port);
+        self.apply(&RoleMessage::FollowPrimary {
+            host: host.clone(),
+            port,
+        });
         self.tell_group(Some(ExternalPrimary { host, port }));
     }
 
@@ -113,7 +140,7 @@ impl RoleChange<'_> {
         let state = failover.name();
         info!(state, reason, "Failover aborted");
         if let Failover::InProgress(..) = failover {
-            self.lead();
+            self.apply(&RoleMessage::BecomePrimary);
             self.tell_group(None);
         }
     }

@@ -363,7 +363,7 @@ fn failovers(
     let state = match heard.hand_over_state {
         // A server outside of the group is to take over.
         _ if node.replication.is_failing_over() => node.replication.failover().name(),
-        "" | "no-failover" if heard.is_switching => "waiting-for-sync",
+        "" | "no-failover" if cluster.has_switchover(&heard) => "waiting-for-sync",
         "" => "no-failover",
         state => state,
     };

@@ -19,7 +19,7 @@ pub(super) fn failover(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcom
     let cluster = context.data.cluster.as_ref();
     let is_under_way = cluster.is_some_and(|cluster| {
         let heard = cluster.heard();
-        heard.is_switching || !matches!(heard.hand_over_state, "" | "no-failover")
+        cluster.has_switchover(&heard) || !matches!(heard.hand_over_state, "" | "no-failover")
     });
     if context.reader.group_view.is_failing_over() || is_under_way {
         return Err(Fault::new("INPROG Failover already in progress"));

@@ -7,16 +7,16 @@
 //! ```
 //!
 //! The rules of the user are asked again when EXEC runs what was queued, for each command that a script calls, and when a
-//! command that has waited goes on: see [`Shard::permit_now`]. EXEC is held against all that is queued. What comes from a primary, a file or the node itself is not asked: it was admitted
+//! command that has waited goes on: see `authorizer.rs`. EXEC is held against all that is queued. What comes from a primary, a file or the node itself is not asked: it was admitted
 //! where it was run first.
 
 use almandine_catalog::{Args, CommandId, Fault, Flags, Traits, index};
 
 use super::eviction::EvictionProgress;
 use super::{Phase, Shard};
-use crate::acl::{Access, Context, Denial, Event, Reason, Request};
+use crate::acl::{Access, Context};
 use crate::clients::session::Session;
-use crate::commands::client::describe;
+
 use crate::commands::server::guard_debug;
 use crate::commands::{Command, table};
 use crate::replication::Upstream;
@@ -54,7 +54,7 @@ impl Shard {
                 Some(_) => Context::Multi,
                 None => Context::TopLevel,
             };
-            let permitted = self.permit(id, args, session, context);
+            let permitted = self.authorizer().permit(id, args, session, context);
             permitted.map_err(|denial| session.login.user().refusal(denial, command))?;
         }
         if self.cluster.shows_slots() {
@@ -68,7 +68,7 @@ impl Shard {
         {
             return Err(Fault::text(reason));
         }
-        if self.limits_writes {
+        if self.role.limits_writes() {
             self.redirect(command, session)?;
             self.refuse_writes(command, session)
                 .inspect_err(|_| self.close_if_demoted(session))?;
@@ -76,7 +76,7 @@ impl Shard {
         if session.is_subscriber() && !command.traits.contains(Traits::FOR_SUBSCRIBERS) {
             return Err(index::not_for_subscribers(command.name));
         }
-        if self.standing.is_cut_off {
+        if self.role.is_link_down() {
             self.refuse_stale(command)?;
         }
         if let Some(running) = &self.scripting.running
@@ -93,97 +93,6 @@ impl Shard {
         }
     }
 
-    /// Looks whether the rules of the client's user have changed. A connection whose user is no more ends.
-    #[inline]
-    pub(super) fn look_at_login(&self, session: &mut Session) {
-        if !session.login.look(&self.node.accounts) && !session.closing {
-            session.client.kill();
-        }
-    }
-
-    /// Whether the client's user may have this run, by the rules of this moment: they may be others than when it was asked for.
-    ///
-    /// # Errors
-    /// What is forbidden.
-    pub(super) fn permit_now(
-        &self,
-        id: CommandId,
-        args: Args<'_>,
-        session: &mut Session,
-        context: Context,
-    ) -> Result<(), Denial> {
-        self.look_at_login(session);
-        match session.login.access() {
-            Access::Full => Ok(()),
-            Access::Limited => self.permit(id, args, session, context),
-            Access::None => Err(Denial {
-                reason: Reason::Command,
-                at: 0,
-            }),
-        }
-    }
-
-    /// Whether the client's user may have this run; a refusal is written down.
-    fn permit(
-        &self,
-        id: CommandId,
-        args: Args<'_>,
-        session: &Session,
-        context: Context,
-    ) -> Result<(), Denial> {
-        let selects = session.transaction.as_ref();
-        let request = Request {
-            id,
-            args,
-            db: selects.and_then(|queue| queue.db).unwrap_or(session.db),
-            db_count: self.dbs.count(),
-        };
-        let permitted = session.login.user().check(&request);
-        if let Err(denial) = permitted {
-            self.note_denial(denial, request, session, context);
-        }
-        permitted
-    }
-
-    #[cold]
-    fn note_denial(&self, denial: Denial, request: Request<'_>, session: &Session, by: Context) {
-        let object = match denial.at {
-            0 => table::entry(request.id).name.as_bytes(),
-            at => request.args.get(at).unwrap_or_default(),
-        };
-        let bytes = request.args.from(0).map(<[u8]>::len).sum();
-        let client = &session.client;
-        client.runs(request.id);
-        let event = Event {
-            reason: Some(denial.reason),
-            context: by,
-            object: object.to_vec(),
-            user: session.login.user().name.clone(),
-            client: describe(client, &client.profile(), self.now_ms, bytes),
-            at_ms: self.now_ms,
-        };
-        self.node
-            .accounts
-            .refused(event, self.params.acllog_max_len);
-    }
-
-    /// Reads how the node stands; called when a batch begins.
-    pub(super) fn look_at_standing(&mut self) {
-        self.standing = self.node.replication.standing();
-        let is_held = self.node.pause.holds_expiry(self.now_ms);
-        self.dbs
-            .set_keeps_expired(self.standing.is_replica || is_held);
-        let (wanted, max_lag) = (
-            self.params.min_replicas_to_write,
-            self.params.min_replicas_max_lag,
-        );
-        self.lacks_replicas = wanted > 0
-            && max_lag > 0
-            && !self.standing.is_replica
-            && self.node.replication.good() < wanted as usize;
-        self.limits_writes = self.standing.is_replica || self.lacks_replicas;
-    }
-
     /// Clients that have said CLIENT CAPA redirect are sent from a replica to its primary: with everything, or after READONLY with
     /// writes. As in Valkey.
     #[cold]
@@ -193,7 +102,7 @@ impl Shard {
             false => Flags::WRITE.union(Flags::READONLY),
         };
         if !session.follows_redirects
-            || !self.standing.is_replica
+            || !self.role.is_replica()
             || !has_any(command, session, concerned)
         {
             return Ok(());
@@ -205,7 +114,7 @@ impl Shard {
     /// as ioredis, look for the new primary only when their connection closes.
     #[cold]
     fn close_if_demoted(&self, session: &mut Session) {
-        let is_replaced = self.standing.is_replica
+        let is_replaced = self.role.is_replica()
             && self
                 .cluster
                 .cluster_view()
@@ -235,17 +144,17 @@ impl Shard {
         session: &Session,
     ) -> Result<(), Fault> {
         let writes = writes(command, session);
-        if self.standing.is_replica {
+        if self.role.is_replica() {
             // On a replica that takes writes a key whose time is up gives way to the one that is written.
             self.dbs.set_keeps_expired(!writes);
         }
         if !writes {
             return Ok(());
         }
-        if self.lacks_replicas {
+        if self.role.lacks_replicas() {
             return Err(Fault::new("NOREPLICAS Not enough good replicas to write."));
         }
-        let is_readonly = self.standing.is_replica && self.params.replica_read_only;
+        let is_readonly = self.role.is_replica() && self.params.replica_read_only;
         if is_readonly || self.cluster.bars_writes {
             return Err(READONLY);
         }

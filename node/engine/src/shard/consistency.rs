@@ -48,6 +48,34 @@ pub(super) struct Consistency {
     pub(super) barrier: Option<ReadBarrier>,
     /// The journal may have a last write on record, to be cleared when the node stops being a durable primary.
     has_recorded_writes: bool,
+    /// The journal's acknowledgement epoch when the batch started.
+    ack_epoch: u64,
+    /// Whether the output of the batch depends on the dataset.
+    has_observed: bool,
+}
+
+impl Consistency {
+    #[inline]
+    pub(super) fn set_ack_epoch(&mut self, epoch: u64) {
+        self.ack_epoch = epoch;
+    }
+
+    /// Records whether a command's output depends on the dataset.
+    #[inline]
+    pub(super) fn observe(&mut self, reveals_data: bool) {
+        self.has_observed |= reveals_data;
+    }
+
+    /// Whether expired keys are kept: their `expired` events would describe data that this primary may not show.
+    pub(super) fn holds_expiry_for_reads(&self) -> bool {
+        self.is_durable_primary && self.barrier.is_some()
+    }
+
+    /// The error that replaces the reply to a blocked `command`, if that reply could reveal writes that are no longer awaited.
+    pub(super) fn refusal_for_blocked(&self, command: &Command) -> Option<Fault> {
+        let is_barred = self.barrier == Some(ReadBarrier::UnconfirmedWrites);
+        (is_barred && accesses_data(command)).then_some(UNCONFIRMED)
+    }
 }
 
 /// Whether the reply to `command` depends on the dataset.
@@ -76,6 +104,12 @@ fn request_accesses_data(command: &Command, args: Args<'_>, session: &Session) -
 }
 
 impl Shard {
+    /// The acknowledgement epoch of the journal in which the batch began.
+    #[inline]
+    pub fn ack_epoch(&self) -> u64 {
+        self.consistency.ack_epoch
+    }
+
     /// Refreshes [`Consistency`] at the start of a batch, after the role and the lease.
     #[inline]
     pub(super) fn refresh_consistency(&mut self) {
@@ -92,7 +126,7 @@ impl Shard {
 
     /// Whether this node is a replica that is configured as durable. A new one does not know its shard's mode yet.
     fn joins_durable_shard(&self) -> bool {
-        self.standing.is_replica && self.params.ack_mode == "durable"
+        self.role.is_replica() && self.params.ack_mode == "durable"
     }
 
     fn refresh_durable_state(&mut self) {
@@ -110,13 +144,13 @@ impl Shard {
         }
         let min_insync = self.params.min_insync as usize;
         state.lacks_replicas = view.in_sync_count.is_some_and(|count| count < min_insync);
-        state.is_durable_primary = is_durable && !self.standing.is_replica;
+        state.is_durable_primary = is_durable && !self.role.is_replica();
         // The view names the successor before the lease is withdrawn and before the role changes.
         let has_lease = is_named_primary && !self.cluster.lacks_lease;
         let has_no_slots = is_named_primary && self.cluster.shows_slots() && !view.routing.leads();
         let barrier = if !(is_durable || is_joining) || has_no_slots {
             None
-        } else if self.standing.is_replica && (!is_named_primary || view.leads_copy()) {
+        } else if self.role.is_replica() && (!is_named_primary || view.leads_copy()) {
             (!self.cluster.shows_slots()).then_some(ReadBarrier::GroupReplica)
         } else if !has_lease {
             Some(ReadBarrier::NoLease)
@@ -131,14 +165,9 @@ impl Shard {
             let clients = &self.node.clients;
             others.tracking.flushed(clients, &mut others.outgoing);
         }
-        if self.holds_expiry_for_reads() {
+        if self.consistency.holds_expiry_for_reads() {
             self.dbs.set_keeps_expired(true);
         }
-    }
-
-    /// Whether expired keys are kept: their `expired` events would describe data that this primary may not show.
-    pub(super) fn holds_expiry_for_reads(&self) -> bool {
-        self.consistency.is_durable_primary && self.consistency.barrier.is_some()
     }
 
     /// Refuses a request that would reveal data behind `barrier`.
@@ -179,12 +208,6 @@ impl Shard {
         }
     }
 
-    /// The error that replaces the reply to a blocked `command`, if that reply could reveal writes that are no longer awaited.
-    pub(super) fn refusal_for_blocked(&self, command: &Command) -> Option<Fault> {
-        let is_barred = self.consistency.barrier == Some(ReadBarrier::UnconfirmedWrites);
-        (is_barred && accesses_data(command)).then_some(UNCONFIRMED)
-    }
-
     /// Records the dataset that was loaded from disk as unconfirmed: its last writes may have reached no replica.
     pub(super) fn record_loaded_writes(&mut self) {
         self.node.journal.record_loaded_writes();
@@ -195,8 +218,8 @@ impl Shard {
     /// data that the batch saw; `None` if it saw none or the shard is not durable.
     #[inline]
     pub fn take_observed(&mut self, journalled: Option<Journalled>) -> Option<Awaited> {
-        let has_observed = std::mem::take(&mut self.has_observed);
-        let (journal, ack_epoch) = (&self.node.journal, self.ack_epoch);
+        let has_observed = std::mem::take(&mut self.consistency.has_observed);
+        let (journal, ack_epoch) = (&self.node.journal, self.consistency.ack_epoch);
         let must_wait = match self.consistency.is_durable_primary {
             true => has_observed || journalled.is_some(),
             // A shard that is becoming durable waits for its replicas before the Raft log says so.

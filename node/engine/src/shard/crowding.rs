@@ -8,6 +8,13 @@ use crate::process::buffers::Account;
 /// Time between two looks at the connections while their buffers are below the limit.
 const INTERVAL_MS: i64 = 50;
 
+/// The timer of client eviction.
+#[derive(Debug, Default)]
+pub(super) struct ClientEviction {
+    /// Unix time in milliseconds.
+    next_check_ms: i64,
+}
+
 impl Shard {
     /// Returns the bytes of client buffers that closing clients is about to free: those above `maxmemory-clients`, except for the
     /// buffers of clients that are never closed.
@@ -24,11 +31,11 @@ impl Shard {
     /// CLIENT NO-EVICT.
     pub(super) fn close_largest_clients(&mut self) {
         let limit = self.params.maxmemory_clients.of(self.params.maxmemory);
-        let is_due = self.now_ms >= self.housekeeping.clients_due_ms || self.client_excess() > 0;
-        let Some(limit) = limit.filter(|_| self.is_first && is_due) else {
+        let is_due = self.now_ms >= self.client_eviction.next_check_ms || self.client_excess() > 0;
+        let Some(limit) = limit.filter(|_| self.partition.is_first() && is_due) else {
             return;
         };
-        self.housekeeping.clients_due_ms = self.now_ms + INTERVAL_MS;
+        self.client_eviction.next_check_ms = self.now_ms + INTERVAL_MS;
         let (mut held, mut closable) = (0, Vec::new());
         for client in self.node.clients.all() {
             let profile = client.profile();

@@ -18,7 +18,7 @@ use crate::clients::session::Session;
 use crate::cluster::change::ClusterChange;
 use crate::cluster::errors::refused;
 use crate::commands::table;
-use crate::node::orders::{ClusterRequest, Order};
+use crate::node::orders::{ClusterRequest, Order, Orders};
 use crate::others::wait::Wait;
 
 /// The clients that wait for a decision.
@@ -32,6 +32,28 @@ pub(super) struct Undecided {
 impl Undecided {
     pub(super) fn is_empty(&self) -> bool {
         self.awaiting.is_empty()
+    }
+
+    /// Sends the next request; false if there is none, or nobody to send it to.
+    fn send_next(&mut self, orders: &Orders, mut awaiting: Awaiting) -> bool {
+        let Some(change) = awaiting.rest.pop_front() else {
+            return false;
+        };
+        awaiting.gives_keys_up = matches!(
+            change,
+            ClusterChange::Reset {
+                gives_keys_up: true,
+                ..
+            }
+        );
+        self.last_ticket += 1;
+        let ticket = self.last_ticket;
+        let request = Order::ChangeCluster(ClusterRequest { ticket, change });
+        let is_sent = orders.give(request);
+        if is_sent {
+            self.awaiting.insert(ticket, awaiting);
+        }
+        is_sent
     }
 }
 
@@ -75,39 +97,20 @@ impl Shard {
             true => Held::Reply(reply),
             false => Held::Outcome,
         };
-        let is_sent = self.send_next(Awaiting {
-            client: session.id(),
-            held,
-            rest,
-            gives_keys_up: false,
-        });
+        let is_sent = self.undecided.send_next(
+            &self.node.orders,
+            Awaiting {
+                client: session.id(),
+                held,
+                rest,
+                gives_keys_up: false,
+            },
+        );
         if !is_sent {
             let text = b"ERR The cluster cannot be changed before the node has started";
             Reply::new(out, session.version).error(text);
         }
         is_sent.then(Wait::for_others)
-    }
-
-    /// Sends the next request; false if there is none, or nobody to send it to.
-    fn send_next(&mut self, mut awaiting: Awaiting) -> bool {
-        let Some(change) = awaiting.rest.pop_front() else {
-            return false;
-        };
-        awaiting.gives_keys_up = matches!(
-            change,
-            ClusterChange::Reset {
-                gives_keys_up: true,
-                ..
-            }
-        );
-        self.undecided.last_ticket += 1;
-        let ticket = self.undecided.last_ticket;
-        let request = Order::ChangeCluster(ClusterRequest { ticket, change });
-        let is_sent = self.node.orders.give(request);
-        if is_sent {
-            self.undecided.awaiting.insert(ticket, awaiting);
-        }
-        is_sent
     }
 
     /// A request is done, or refused. What it was before the refused one stays, as in the file of a transaction that was cut.
@@ -119,7 +122,7 @@ impl Shard {
             self.give_keys_up();
         }
         if outcome.is_ok() && !awaiting.rest.is_empty() {
-            self.send_next(awaiting);
+            self.undecided.send_next(&self.node.orders, awaiting);
             return;
         }
         self.answer_cluster_request(awaiting, outcome);

@@ -14,7 +14,7 @@ use super::ahead::likely_key;
 use super::consistency::follows_writes;
 use super::executor::{conclude_program, execute_in_sight};
 use super::requests::{Progress, Requests, Stop};
-use super::share::Share;
+
 use super::{Shard, foreign};
 use crate::clients::session::{Queued, Replies, Session};
 use crate::commands::{Command, table};
@@ -55,7 +55,7 @@ impl Shard {
         session: &mut Session,
         out: &mut Vec<u8>,
     ) -> Progress {
-        self.look_at_login(session);
+        self.authorizer().look_at_login(session);
         self.dbs.set_touches(!session.no_touch);
         if session.subscriptions > 0 && self.cluster.shows_slots() {
             self.look_at_subscriptions(session);
@@ -71,11 +71,11 @@ impl Shard {
             out.append(self.others.outgoing.own());
         }
         self.others.outgoing.begin(None);
-        self.close_run(requests, session);
+        self.timer().close_run(requests, session);
         self.stats.meter.end();
         if progress.done > first {
             // A node that loads its files has no role yet, and ROLE, HELLO and INFO call it a primary.
-            let has_no_role = !self.is_serving() && !self.standing.is_replica;
+            let has_no_role = !self.is_serving() && !self.role.is_replica();
             session.has_seen_primary |= self.consistency.is_durable_primary || has_no_role;
             self.show(session);
         }
@@ -91,7 +91,7 @@ impl Shard {
     ) -> Progress {
         let full = out.len() + REPLIES_PER_TURN;
         for i in first..requests.len() {
-            if self.share != Share::All && self.stops_before(requests.args(i), session) {
+            if !self.partition.has_all_slots() && self.stops_before(requests.args(i), session) {
                 return Progress {
                     done: i,
                     stop: Stop::Elsewhere,
@@ -154,7 +154,7 @@ impl Shard {
             Ok(found) => found,
             Err(_) if foreign::is_http(args) => {
                 self.last = None;
-                self.interrupt_run(requests, session);
+                self.timer().interrupt_run(requests, session);
                 self.foreign.note(session, self.now_ms);
                 return Some(Stop::Closing);
             }
@@ -176,9 +176,10 @@ impl Shard {
             return Some(Stop::Paused);
         }
         self.last = Some(id);
-        self.has_observed |= follows_writes(command) || session.transaction.is_some();
+        self.consistency
+            .observe(follows_writes(command) || session.transaction.is_some());
         if session.transaction.is_some() && !command.traits.contains(Traits::NEVER_QUEUED) {
-            self.interrupt_run(requests, session);
+            self.timer().interrupt_run(requests, session);
             queue(session, id, args);
             Reply::new(out, session.version).simple("QUEUED");
             self.silence(session, out, start);
@@ -194,7 +195,7 @@ impl Shard {
             self.stats.meter.join(id, i);
             let written = out.len() - start + session.attached.len_from(start);
             if written > self.stats.meter.limits.reply {
-                self.close_large(requests, written, session);
+                self.timer().close_large(requests, written, session);
             }
             if !self.others.blocked.is_empty() {
                 self.serve_after(requests, session);
@@ -229,7 +230,7 @@ impl Shard {
         session: &mut Session,
         out: &mut Vec<u8>,
     ) {
-        self.interrupt_run(requests, session);
+        self.timer().interrupt_run(requests, session);
         session.is_asking &= session.transaction.is_some();
         let fault = self.spoil_transaction(args, fault, session);
         self.stats.rejected(id, &fault);
@@ -292,7 +293,7 @@ impl Shard {
         out: &mut Vec<u8>,
     ) -> bool {
         let (args, start, db) = (requests.args(i), out.len(), session.db);
-        self.close_run(requests, session);
+        self.timer().close_run(requests, session);
         self.show(session);
         self.stats.resume_meter();
         execute_in_sight(&mut self.call(table::entry(id), args, session, out));
@@ -315,13 +316,15 @@ impl Shard {
         if table::entry(id).flags.contains(Flags::ADMIN) {
             // It may have taken long, and what it set holds from here on: for its own entry in the logs too.
             // The earlier requests of the batch still belong to the acknowledgement epoch in which they ran.
-            let ack_epoch = self.ack_epoch;
+            let ack_epoch = self.ack_epoch();
             self.begin(Moment::now());
-            self.ack_epoch = ack_epoch;
-            self.look_at_login(session);
+            self.consistency.set_ack_epoch(ack_epoch);
+            self.authorizer().look_at_login(session);
         }
         let written = out.len() - start + session.attached.len_from(start);
-        let waiting = self.measure_alone(id, requests, i, written, wait, session);
+        let waiting = self
+            .timer()
+            .measure_alone(id, requests, i, written, wait, session);
         if !self.others.blocked.is_empty() {
             self.serve_after(requests, session);
         }

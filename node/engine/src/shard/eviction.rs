@@ -12,15 +12,14 @@ use std::time::Duration;
 
 use almandine_catalog::events::Class;
 use almandine_catalog::params::{Params, Policy};
-use almandine_storage::{Candidate, Kind};
+use almandine_storage::Kind;
 
 use super::Shard;
+use super::victim_pool::VictimPool;
 use crate::journal::changes::Effects;
 use crate::process::memory;
 use crate::stats::latency;
 
-/// Keys that are kept in mind as the best to evict next.
-const POOL: usize = 16;
 /// Keys that a snapshot has not saved and that are passed over before it is waited for.
 const PASSED_OVER: usize = 16;
 /// What a request may bring beside its own bytes: the entry of a key, its place in the table.
@@ -52,23 +51,13 @@ pub fn room_for_snapshot(most: usize, params: &Params) -> usize {
 /// What eviction remembers between two turns.
 #[derive(Debug, Default)]
 pub struct Eviction {
-    next_db: usize,
-    /// The best one comes last.
-    pool: Vec<Victim>,
+    victims: VictimPool,
     /// While memory is about to be free: the least that was in use, and since when.
     awaited: Option<(usize, i64)>,
     /// Whether more is to be evicted beside the requests.
     is_behind: bool,
     /// Whether the running request waits until memory is free.
     pub(super) holds_request: bool,
-}
-
-/// A key that eviction has seen.
-#[derive(Debug, Clone)]
-struct Victim {
-    db: usize,
-    key: Vec<u8>,
-    idleness: u64,
 }
 
 /// How far eviction has come.
@@ -89,27 +78,6 @@ enum Choice {
     Key(usize, Vec<u8>),
     Unsaved,
     Nobody,
-}
-
-impl Eviction {
-    /// Keeps the candidate in mind if it is better than another that is.
-    fn consider(&mut self, db: usize, candidate: &Candidate<'_>, idleness: u64) {
-        let pool = &mut self.pool;
-        let is_full = pool.len() >= POOL;
-        if is_full && pool[0].idleness >= idleness {
-            return;
-        }
-        let key = candidate.key();
-        if pool.iter().any(|known| known.key == key && known.db == db) {
-            return;
-        }
-        if is_full {
-            pool.remove(0);
-        }
-        let place = pool.partition_point(|known| known.idleness < idleness);
-        let key = key.to_vec();
-        pool.insert(place, Victim { db, key, idleness });
-    }
 }
 
 impl Shard {
@@ -142,7 +110,7 @@ impl Shard {
     }
 
     fn keeps_limit(&self) -> bool {
-        self.is_serving() && !(self.standing.is_replica && self.params.replica_ignore_maxmemory)
+        self.is_serving() && !(self.role.is_replica() && self.params.replica_ignore_maxmemory)
     }
 
     /// Looks whether memory is above its limit. If it is by much, somebody shall evict beside the requests.
@@ -225,7 +193,7 @@ impl Shard {
         if self.node.lazyfree.counts().0 > 0 && self.await_memory() == EvictionProgress::Soon {
             return EvictionProgress::Soon;
         }
-        let (db, key) = match self.choose_victim(self.params.maxmemory_policy) {
+        let (db, key) = match self.choose_victim() {
             Choice::Key(db, key) => (db, key),
             Choice::Unsaved => return self.await_memory(),
             Choice::Nobody => return EvictionProgress::Nothing,
@@ -277,79 +245,18 @@ impl Shard {
     }
 
     /// A key that a snapshot would have to save first frees nothing: it is saved next, and goes later.
-    fn choose_victim(&mut self, policy: Policy) -> Choice {
+    fn choose_victim(&mut self) -> Choice {
         for _ in 0..PASSED_OVER {
-            let chosen = match policy {
-                Policy::NoEviction => None,
-                Policy::AllkeysRandom | Policy::VolatileRandom => {
-                    self.random_victim(policy.only_volatile())
-                }
-                _ => self.pooled_victim(policy),
-            };
-            match chosen {
+            match self
+                .eviction
+                .victims
+                .next(&mut self.dbs, &mut self.rng, &self.params)
+            {
                 None => return Choice::Nobody,
                 Some((db, key)) if self.is_saving() && self.dbs[db].must_wait(&key) => {}
                 Some((db, key)) => return Choice::Key(db, key),
             }
         }
         Choice::Unsaved
-    }
-
-    fn random_victim(&mut self, only_timed: bool) -> Option<(usize, Vec<u8>)> {
-        let count = self.dbs.count();
-        for _ in 0..count {
-            self.eviction.next_db = (self.eviction.next_db + 1) % count;
-            let db = self.eviction.next_db;
-            if let Some(candidate) = self.dbs[db].candidate(&mut self.rng, only_timed) {
-                return Some((db, candidate.key().to_vec()));
-            }
-        }
-        None
-    }
-
-    /// Samples every database into the pool, and takes the best key out of it.
-    fn pooled_victim(&mut self, policy: Policy) -> Option<(usize, Vec<u8>)> {
-        while self.fill_pool(policy) {
-            while let Some(Victim { db, key, .. }) = self.eviction.pool.pop() {
-                // It may have lost its time to live since, or have been blessed.
-                let keys = &mut self.dbs[db];
-                let may_go = !policy.only_volatile() || keys.expire_at(&key) != Some(None);
-                if may_go && keys.is_kept(&key) != Some(true) {
-                    return Some((db, key));
-                }
-            }
-        }
-        self.eviction.pool.clear();
-        None
-    }
-
-    /// False if there is no key to be evicted.
-    fn fill_pool(&mut self, policy: Policy) -> bool {
-        let (only_timed, mut has_any) = (policy.only_volatile(), false);
-        for (db, keys) in self.dbs.iter().enumerate() {
-            if keys.is_empty() {
-                continue;
-            }
-            let mut left = self.params.maxmemory_samples;
-            while left > 0 {
-                let before = left;
-                for candidate in keys.candidates(&mut self.rng, only_timed).take(left) {
-                    let idleness = match policy {
-                        Policy::VolatileTtl => {
-                            let end = candidate.expire_at().unwrap_or(i64::MAX);
-                            (i64::MAX - end.max(0)) as u64
-                        }
-                        _ => candidate.idleness,
-                    };
-                    self.eviction.consider(db, &candidate, idleness);
-                    left -= 1;
-                }
-                if left == before {
-                    break;
-                }
-                has_any = true;
-            }
-        }
-        has_any
     }
 }

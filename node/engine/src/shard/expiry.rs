@@ -5,8 +5,10 @@
 
 use std::time::{Duration, Instant};
 
+use almandine_storage::Databases;
+
 use super::Shard;
-use crate::stats::latency;
+use crate::stats::{Stats, latency};
 
 /// Buckets of a table that are looked at between two looks at the clock; a bucket holds up to 7 keys.
 const BUCKETS_PER_STEP: usize = 8;
@@ -33,6 +35,29 @@ pub(super) struct Expiry {
     paused_at: Option<Instant>,
 }
 
+impl Expiry {
+    /// False if the database has nothing more for this cycle. Keys are looked for; of fields the nearest time is known.
+    fn step(&mut self, dbs: &mut Databases, stats: &mut Stats) -> bool {
+        let db = &mut dbs[self.db];
+        let fields = db.expire_fields(FIELDS_PER_STEP);
+        stats.keyspace.expired_fields_unseen += fields.unwrap_or(0) as u64;
+        if self.found >= FOUND_TO_GO_ON {
+            (self.steps, self.found) = (0, 0);
+        }
+        let looks_for_keys = db.expires() > 0 && self.steps < STEPS_PER_SAMPLE;
+        if looks_for_keys {
+            self.steps += 1;
+            self.found += db.expire_some(BUCKETS_PER_STEP);
+        }
+        looks_for_keys || fields.is_some()
+    }
+
+    fn next_db(&mut self, db_count: usize) {
+        self.db = (self.db + 1) % db_count;
+        (self.dbs_left, self.steps, self.found) = (self.dbs_left - 1, 0, 0);
+    }
+}
+
 impl Shard {
     /// Begins a cycle, and runs its first slice.
     pub(super) fn begin_expiry(&mut self) {
@@ -57,10 +82,8 @@ impl Shard {
         let pause = began.saturating_duration_since(paused_at.unwrap_or(began));
         let deadline = began + (pause / 3).clamp(SLICE_MIN, SLICE_MAX);
         while self.is_expiring() {
-            if !self.expire_step() {
-                let expiry = &mut self.expiry;
-                expiry.db = (expiry.db + 1) % self.dbs.count();
-                (expiry.dbs_left, expiry.steps, expiry.found) = (expiry.dbs_left - 1, 0, 0);
+            if !self.expiry.step(&mut self.dbs, &mut self.stats) {
+                self.expiry.next_db(self.dbs.count());
             } else if self.stats.now() > deadline {
                 break;
             }
@@ -80,25 +103,9 @@ impl Shard {
     fn may_expire(&self) -> bool {
         self.is_serving()
             && !self.is_busy()
-            && !self.holds_expiry_for_reads()
-            && !self.standing.is_replica
+            && !self.consistency.holds_expiry_for_reads()
+            && !self.role.is_replica()
             && self.node.switches.allow_expiry()
             && !self.node.pause.holds_expiry(self.now_ms)
-    }
-
-    /// False if the database has nothing more for this cycle. Keys are looked for; of fields the nearest time is known.
-    fn expire_step(&mut self) -> bool {
-        let (db, expiry) = (&mut self.dbs[self.expiry.db], &mut self.expiry);
-        let fields = db.expire_fields(FIELDS_PER_STEP);
-        self.stats.keyspace.expired_fields_unseen += fields.unwrap_or(0) as u64;
-        if expiry.found >= FOUND_TO_GO_ON {
-            (expiry.steps, expiry.found) = (0, 0);
-        }
-        let looks_for_keys = db.expires() > 0 && expiry.steps < STEPS_PER_SAMPLE;
-        if looks_for_keys {
-            expiry.steps += 1;
-            expiry.found += db.expire_some(BUCKETS_PER_STEP);
-        }
-        looks_for_keys || fields.is_some()
     }
 }

@@ -10,13 +10,6 @@ const PROGRAM_SLICE: Duration = Duration::from_millis(8);
 /// How long searches in vector sets go on each time, by whole turns.
 const SEARCH_SLICE: Duration = Duration::from_millis(4);
 
-/// What the shard's own work remembers between two turns.
-#[derive(Debug, Default)]
-pub struct Housekeeping {
-    /// When it is time to look at what connections hold, Unix time in milliseconds.
-    pub(super) clients_due_ms: i64,
-}
-
 impl Shard {
     /// Removes keys whose time is up, and answers clients that have waited long enough. Called every few milliseconds.
     pub fn tick(&mut self) {
@@ -48,7 +41,7 @@ impl Shard {
         self.is_busy()
             || !self.others.blocked.is_empty()
             || !self.cluster.lost.is_empty()
-            || (!self.standing.is_replica && self.dbs.iter().any(|db| db.has_ttls()))
+            || (!self.role.is_replica() && self.dbs.iter().any(|db| db.has_ttls()))
     }
 
     /// Others must know whether the node has keys of its own before it joins them.

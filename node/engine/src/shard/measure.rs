@@ -11,9 +11,38 @@ use crate::clients::session::{Replies, Session};
 use crate::commands::table;
 use crate::others::blocked::Waiting;
 use crate::others::wait::Wait;
-use crate::stats::Done;
+use crate::stats::{Done, Stats};
+
+/// Records the duration and size of commands in a shard's statistics.
+pub(super) struct CommandTimer<'a> {
+    stats: &'a mut Stats,
+    now_ms: i64,
+}
 
 impl Shard {
+    #[inline]
+    pub(super) fn timer(&mut self) -> CommandTimer<'_> {
+        CommandTimer {
+            stats: &mut self.stats,
+            now_ms: self.now_ms,
+        }
+    }
+
+    /// Others see what the client does: the last request.
+    pub(super) fn show(&self, session: &mut Session) {
+        let index = self.last.map_or(u32::MAX, |id| id.index() as u32);
+        session.client.last_command.store(index, Ordering::Relaxed);
+        if session.shows_multi || session.transaction.is_some() {
+            let transaction = session.transaction.as_ref();
+            let mut profile = session.client.profile();
+            profile.multi = transaction.map(|transaction| transaction.queued.len());
+            profile.multi_memory = transaction.map_or(0, |transaction| transaction.memory);
+            session.shows_multi = transaction.is_some();
+        }
+    }
+}
+
+impl CommandTimer<'_> {
     /// Books the open run of this batch, if there is one.
     #[inline]
     pub(super) fn close_run(&mut self, requests: Requests<'_>, session: &Session) {
@@ -28,7 +57,7 @@ impl Shard {
         }
     }
 
-    /// As [`Shard::close_run`]; what follows, up to the next command, is nobody's time.
+    /// As [`Self::close_run`]; what follows, up to the next command, is nobody's time.
     pub(super) fn interrupt_run(&mut self, requests: Requests<'_>, session: &Session) {
         self.close_run(requests, session);
         self.stats.meter.pause();
@@ -102,19 +131,6 @@ impl Shard {
             now_ms: self.now_ms,
         });
         None
-    }
-
-    /// Others see what the client does: the last request.
-    pub(super) fn show(&self, session: &mut Session) {
-        let index = self.last.map_or(u32::MAX, |id| id.index() as u32);
-        session.client.last_command.store(index, Ordering::Relaxed);
-        if session.shows_multi || session.transaction.is_some() {
-            let transaction = session.transaction.as_ref();
-            let mut profile = session.client.profile();
-            profile.multi = transaction.map(|transaction| transaction.queued.len());
-            profile.multi_memory = transaction.map_or(0, |transaction| transaction.memory);
-            session.shows_multi = transaction.is_some();
-        }
     }
 }
 

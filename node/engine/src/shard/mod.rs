@@ -19,6 +19,7 @@
 
 mod admission;
 mod ahead;
+mod authorizer;
 mod consistency;
 mod crowding;
 mod deciding;
@@ -30,6 +31,7 @@ pub mod following;
 mod foreign;
 mod holds;
 pub mod housekeeping;
+mod journal_writer;
 pub mod loading;
 mod measure;
 pub mod migrations;
@@ -40,9 +42,11 @@ mod report;
 mod requests;
 mod role;
 pub mod role_notice;
+mod role_state;
 mod routing;
 pub mod share;
 pub mod snapshot;
+mod victim_pool;
 pub mod waiting;
 
 use std::cell::RefCell;
@@ -56,8 +60,10 @@ use almandine_storage::{Access, Databases, Rng, Thresholds};
 pub use requests::{Progress, Requests, Stop};
 
 use self::ahead::Prefetcher;
+use self::journal_writer::JournalWriter;
+pub use self::journal_writer::Journalled;
+use self::role_state::RoleState;
 use crate::cluster::ClusterState;
-use crate::cluster::spread::Holding;
 use crate::commands::table;
 use crate::journal::Changes;
 use crate::node::Node;
@@ -65,71 +71,52 @@ use crate::others::OtherClients;
 use crate::others::pubsub::Subscriptions;
 use crate::others::wait::Wait;
 use crate::process::moment::Moment;
-use crate::replication::Standing;
 use crate::scripting::{Program, Scripting};
 use crate::stats::Stats;
 
-/// See the module.
+/// A keyspace and the components that execute requests on it.
 pub struct Shard {
     pub(crate) node: Arc<Node>,
+
+    // Fixed for the duration of a batch by `begin`.
     pub(crate) params: Arc<Params>,
     pub(crate) thresholds: Thresholds,
-    pub(crate) dbs: Databases,
-    pub(crate) changes: Changes,
-    pub(crate) rng: Rng,
     pub(crate) now_ms: i64,
-    pub(crate) others: OtherClients,
-    /// Its place in the cluster.
     pub(crate) cluster: ClusterState,
-    /// Clients that wait for a decision of the cluster.
-    undecided: deciding::Undecided,
-    /// Whether everything is with it that is the node's, or only keys of slots.
-    is_first: bool,
-    share: share::Share,
-    /// Of a shard beside the first: see [`Spread::hold`](crate::cluster::spread::Spread::hold).
-    said_to_hold: Holding,
-    pub(crate) waiting: Option<Wait>,
-    pub(crate) program: Option<Program>,
-    pub(crate) scripting: Scripting,
-    /// A program that takes long.
-    resting: Option<Box<programs::SuspendedProgram>>,
-    pub(crate) phase: Phase,
-    /// As it was when the batch began.
-    standing: Standing,
-    /// Whether there are too few replicas for writes.
-    lacks_replicas: bool,
-    /// Whether some writes are refused for what the node is to others.
-    limits_writes: bool,
-    /// The stream of the primary.
-    following: following::Following,
-    /// How often readers of the journal had begun when the effects last named their database.
-    reselections: u64,
-    /// The command of the request that was run or refused last; none if it named none.
-    last: Option<CommandId>,
-    ahead: Prefetcher,
-    /// What this batch has handed to the journal already.
-    journalled: Option<Journalled>,
-    /// The journal's when the batch began.
-    ack_epoch: u64,
-    /// Whether the output of the batch depends on the dataset.
-    has_observed: bool,
+    role: RoleState,
     consistency: consistency::Consistency,
-    pub(crate) housekeeping: housekeeping::Housekeeping,
+
+    // The dataset.
+    pub(crate) dbs: Databases,
+    pub(crate) phase: Phase,
+    partition: share::Partition,
     expiry: expiry::Expiry,
     eviction: eviction::Eviction,
-    pub(crate) stats: Stats,
-    /// While one is being taken.
     snapshot: Option<snapshot::Snapshot>,
-    foreign: foreign::Foreign,
-}
 
-/// Effects that the journal has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Journalled {
-    /// The offset after them.
-    pub offset: u64,
-    /// Whether replies wait until they are safe.
-    pub is_awaited: bool,
+    // Lent to command handlers through `Call`.
+    pub(crate) changes: Changes,
+    pub(crate) rng: Rng,
+    pub(crate) others: OtherClients,
+    pub(crate) scripting: Scripting,
+    pub(crate) stats: Stats,
+    /// Set by a handler that blocks its client.
+    pub(crate) waiting: Option<Wait>,
+    /// Set by a handler that starts a script or a transaction.
+    pub(crate) program: Option<Program>,
+
+    // Request processing.
+    /// The last command that was run or refused; `None` if it was unknown.
+    last: Option<CommandId>,
+    ahead: Prefetcher,
+    resting: Option<Box<programs::SuspendedProgram>>,
+    undecided: deciding::Undecided,
+    client_eviction: crowding::ClientEviction,
+    foreign: foreign::Foreign,
+
+    // The replication stream, outgoing and incoming.
+    writer: JournalWriter,
+    following: following::Following,
 }
 
 /// How far the shard has come since the start.
@@ -156,26 +143,19 @@ impl Shard {
             others: OtherClients::listening(pubsub),
             cluster: ClusterState::of(node.cluster.as_ref(), node.mode().shows_slots()),
             undecided: deciding::Undecided::default(),
-            is_first: true,
-            share: share::Share::All,
-            said_to_hold: Holding::default(),
             waiting: None,
             program: None,
             scripting: Scripting::default(),
             resting: None,
+            role: RoleState::default(),
+            partition: share::Partition::default(),
+            client_eviction: crowding::ClientEviction::default(),
+            writer: JournalWriter::default(),
             phase: Phase::Serving,
-            standing: Standing::default(),
-            lacks_replicas: false,
-            limits_writes: false,
             following: following::Following::default(),
-            reselections: 0,
             last: None,
             ahead: Prefetcher::default(),
-            journalled: None,
-            ack_epoch: 0,
-            has_observed: false,
             consistency: consistency::Consistency::default(),
-            housekeeping: housekeeping::Housekeeping::default(),
             expiry: expiry::Expiry::default(),
             eviction: eviction::Eviction::default(),
             stats: Stats::new(&params, table::index()),
@@ -188,7 +168,8 @@ impl Shard {
 
     /// Begins a batch: time and parameters stand still until the next call.
     pub fn begin(&mut self, now: Moment) {
-        self.ack_epoch = self.node.journal.ack_epoch();
+        self.consistency
+            .set_ack_epoch(self.node.journal.ack_epoch());
         // What follows from new parameters, or from a new view, must follow for all slots: see `must_gather`.
         let is_spread = self.is_spread();
         if !is_spread && self.node.params_changed(&self.params) {
@@ -204,11 +185,15 @@ impl Shard {
         let classes = self.params.notify_keyspace_events;
         self.changes.begin(classes, is_watched);
         self.dbs.set_tells_made(classes.contains(Class::NEW));
-        self.look_at_standing();
-        if self.standing.is_replica {
+        self.role = RoleState::read(&self.node.replication, &self.params);
+        let is_expiry_paused = self.node.pause.holds_expiry(self.now_ms);
+        self.dbs
+            .set_keeps_expired(self.role.is_replica() || is_expiry_paused);
+        if self.role.is_replica() {
             self.stop_collecting();
         } else if self.node.journal.is_on() {
-            self.collect_effects();
+            self.writer
+                .start_batch(&self.node.journal, &mut self.changes);
         }
         // After the effects: what goes with a slot is journalled.
         if !is_spread && self.cluster.is_outdated(self.node.cluster.as_ref()) {
@@ -226,43 +211,20 @@ impl Shard {
         if let Some(db) = effects.db() {
             self.follow_in(db);
         }
-        self.journalled = self.journal();
+        let journalled = self.journal();
+        self.writer.carry_over(journalled);
         self.changes.effects = None;
-    }
-
-    fn collect_effects(&mut self) {
-        let reselections = self.node.journal.reselections();
-        let begins = std::mem::replace(&mut self.reselections, reselections) != reselections;
-        let effects = self.changes.effects.get_or_insert_default();
-        if begins {
-            effects.reselect();
-        }
-    }
-
-    /// The acknowledgement epoch of the journal in which the batch began.
-    #[inline]
-    pub fn ack_epoch(&self) -> u64 {
-        self.ack_epoch
     }
 
     /// Hands the effects collected since the last call to the journal, if there were any.
     pub fn journal(&mut self) -> Option<Journalled> {
         if self.is_busy() {
             // What a program has changed is one transaction, whose end is still to come.
-            return self.journalled.take();
+            return self.writer.flush(&self.node.journal, None);
         }
-        let effects = self.changes.effects.as_mut();
-        let journalled = effects
-            .filter(|effects| !effects.is_empty())
-            .map(|effects| {
-                let journalled = Journalled {
-                    offset: self.node.journal.append(effects.bytes()),
-                    is_awaited: effects.is_awaited(),
-                };
-                effects.clear();
-                journalled
-            })
-            .or(self.journalled.take());
+        let journalled = self
+            .writer
+            .flush(&self.node.journal, self.changes.effects.as_mut());
         if self.others.blocked.acknowledgement_count() > 0 {
             let offset = journalled.map(|journalled| journalled.offset);
             self.set_awaited_offset(offset.unwrap_or_else(|| self.node.journal.offset()));

@@ -3,7 +3,8 @@
 use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use almandine_catalog::params::conf;
+use almandine_protocol::quoting;
+
 use almandine_catalog::{Flags, Traits, keys};
 
 use crate::commands::Call;
@@ -40,7 +41,7 @@ pub(super) fn show(call: &mut Call<'_>, source: Source) {
     let mut line = head.into_bytes();
     for word in commandlog::without_secrets(call.command, call.args) {
         line.push(b' ');
-        conf::quote(&mut line, word);
+        quoting::quote(&mut line, word);
     }
     line.extend_from_slice(b"\r\n");
     let monitors: Vec<_> = call.others.outgoing.monitors.clients().cloned().collect();

@@ -15,9 +15,9 @@ use almandine_lua::{LogLevel, Machine, Step};
 use almandine_protocol::{Reply, Version};
 use tracing::{debug, info, warn};
 
+use super::Shard;
 use super::eviction::EvictionProgress;
 use super::executor::execute_in_sight;
-use super::{Journalled, Shard};
 use crate::acl::{Context, Denial, Reason};
 use crate::clients::session::{Queued, Session};
 use crate::commands::table;
@@ -97,7 +97,8 @@ impl Shard {
             self.changes.end_transaction();
             return None;
         }
-        self.journal_earlier_effects(earlier_effects);
+        self.writer
+            .flush_prefix(&self.node.journal, &mut self.changes, earlier_effects);
         let words = args.from(0).map(<[u8]>::to_vec).collect();
         self.rest(execution, words, session, out.split_off(start));
         Some(Wait::for_others())
@@ -157,7 +158,10 @@ impl Shard {
     ) {
         let (args, db) = (queued.request.args(), session.db);
         let start = out.len();
-        if let Err(denial) = self.permit_now(queued.id, args, session, Context::Multi) {
+        if let Err(denial) = self
+            .authorizer()
+            .permit_now(queued.id, args, session, Context::Multi)
+        {
             let fault = no_longer_allowed(denial);
             self.stats.rejected(Some(queued.id), &fault);
             return Reply::new(out, session.version).error(fault.text_bytes());
@@ -292,18 +296,6 @@ impl Shard {
 
 /// Programs that take long.
 impl Shard {
-    /// Journals the first `length` bytes of the effects: the writes that precede a suspended program in its batch. Their replies
-    /// leave before the program ends, so they need an offset to wait for.
-    fn journal_earlier_effects(&mut self, length: usize) {
-        if let Some(effects) = self.changes.effects.as_mut().filter(|_| length > 0) {
-            self.journalled = Some(Journalled {
-                offset: self.node.journal.append(&effects.bytes()[..length]),
-                is_awaited: true,
-            });
-            effects.remove_prefix(length);
-        }
-    }
-
     fn rest(
         &mut self,
         execution: Execution,
@@ -334,7 +326,7 @@ impl Shard {
             ack_epoch: self
                 .consistency
                 .is_durable_primary
-                .then_some(self.ack_epoch),
+                .then_some(self.ack_epoch()),
         }));
     }
 
@@ -408,8 +400,10 @@ impl Shard {
         self.tell();
         let answer = std::mem::take(out);
         // If that epoch has ended, the replicas that were required when the program started are no longer awaited.
-        self.ack_epoch = resting.ack_epoch.unwrap_or(self.ack_epoch);
-        self.has_observed = true;
+        if let Some(epoch) = resting.ack_epoch {
+            self.consistency.set_ack_epoch(epoch);
+        }
+        self.consistency.observe(true);
         self.release(client, answer);
         self.serve_ready();
     }

@@ -2,8 +2,8 @@
 
 use super::Shard;
 use crate::clients::pause::{PauseScope, Purpose};
-use crate::node::role::RoleChange;
-use crate::replication::{Failover, Step, Upstream};
+use crate::node::role::{RoleChange, RoleMessage};
+use crate::replication::{Failover, Step};
 
 impl Shard {
     /// Hands the place over, or gives that up, if it is time to.
@@ -34,26 +34,17 @@ impl Shard {
         }
     }
 
-    /// By a decision of the cluster.
-    pub fn become_primary(&mut self) {
+    /// Applies a role that the cluster has committed. A link to the same primary stays open.
+    pub fn change_role(&mut self, message: &RoleMessage) {
         self.end_program();
-        self.await_no_copy();
-        self.role_change().lead();
-    }
-
-    /// By a decision of the cluster.
-    pub fn follow_primary(&mut self, host: &str, port: u16) {
-        self.end_program();
-        let is_known = {
-            let upstream = self.node.replication.upstream();
-            upstream
-                .as_ref()
-                .is_some_and(|known| known.host == host && known.port == port)
-        };
-        if !is_known {
-            self.await_no_copy();
-            self.role_change().follow(host, port);
+        if let RoleMessage::FollowPrimary { host, port } = message
+            && let Some(current) = &*self.node.replication.upstream()
+            && (&current.host, current.port) == (host, *port)
+        {
+            return;
         }
+        self.await_no_copy();
+        self.role_change().apply(message);
     }
 
     /// Clients begin no write until then. False: keys are on their way to another server still, which will remove them.
@@ -70,13 +61,6 @@ impl Shard {
         );
         self.tell_keys();
         self.others.migrations.is_empty()
-    }
-
-    /// A replica, of a primary that is not known yet.
-    pub fn stand_by(&mut self) {
-        self.end_program();
-        self.await_no_copy();
-        self.role_change().follow(Upstream::UNKNOWN, 0);
     }
 
     pub(super) fn role_change(&mut self) -> RoleChange<'_> {

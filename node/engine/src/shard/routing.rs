@@ -216,14 +216,14 @@ impl Shard {
         else {
             return;
         };
-        let may_lead = !self.standing.is_replica && cluster.may_lead(self.node.uptime_ms_at(now));
+        let may_lead = !self.role.is_replica() && cluster.may_lead(self.node.uptime_ms_at(now));
         let is_fenced = cluster_view.routing.leads() && !may_lead;
         let least = self.params.min_insync as usize;
         let is_short = cluster_view
             .in_sync_count
             .is_some_and(|count| count < least);
         // Where clients see no slots nothing else sends them away from a node that has just started, and is to follow another one.
-        let has_no_role = !may_lead && !self.standing.is_replica;
+        let has_no_role = !may_lead && !self.role.is_replica();
         let bars_writes = has_no_role && !self.cluster.shows_slots() && !cluster_view.leads_copy();
         if bars_writes != self.cluster.bars_writes {
             self.cluster.bars_writes = bars_writes;
@@ -231,8 +231,7 @@ impl Shard {
         }
         self.cluster.lacks_lease = !may_lead;
         self.cluster.is_fenced = is_fenced;
-        self.lacks_replicas |= is_short && !self.standing.is_replica;
-        self.limits_writes |= self.lacks_replicas || bars_writes;
+        self.role.restrict(is_short, bars_writes);
     }
 
     /// The primary of a replication group may take no writes any more, or may again. Most often that lasts a moment, until it leads
@@ -273,7 +272,7 @@ impl Shard {
         let before = self
             .cluster
             .look(self.node.cluster.as_ref(), self.node.mode().shows_slots());
-        if !self.is_first || !self.cluster.shows_slots() {
+        if !self.partition.is_first() || !self.cluster.shows_slots() {
             // The first shard gathers for what follows from it; without slots nothing does.
             return;
         }
@@ -312,7 +311,7 @@ impl Shard {
         let Some(cluster_view) = self.cluster.slots.clone() else {
             return;
         };
-        if self.standing.is_replica || !cluster_view.topology.leads(cluster_view.myself) {
+        if self.role.is_replica() || !cluster_view.topology.leads(cluster_view.myself) {
             // What a replica has follows from its primary.
             return;
         }

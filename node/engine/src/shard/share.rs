@@ -19,9 +19,41 @@ use crate::commands::{Command, Run, table};
 use crate::replication::Failover;
 use crate::stats::tally::Tally;
 
+/// A shard's part of the node's keyspace.
+#[derive(Debug)]
+pub(super) struct Partition {
+    is_first: bool,
+    share: Share,
+    /// The key counts that a secondary shard last reported.
+    said_to_hold: Holding,
+}
+
+impl Default for Partition {
+    fn default() -> Self {
+        Partition {
+            is_first: true,
+            share: Share::All,
+            said_to_hold: Holding::default(),
+        }
+    }
+}
+
+impl Partition {
+    /// Whether this shard holds the node-wide state as well as keys.
+    #[inline]
+    pub(super) fn is_first(&self) -> bool {
+        self.is_first
+    }
+
+    #[inline]
+    pub(super) fn has_all_slots(&self) -> bool {
+        self.share == Share::All
+    }
+}
+
 /// Which slots a shard has.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Share {
+enum Share {
     /// All of the node.
     All,
     /// These; other shards have the others.
@@ -96,23 +128,24 @@ impl Shard {
     /// The same shard, which is one of several and not the first: it has no slot yet.
     #[must_use]
     pub fn beside_the_first(self) -> Self {
-        Shard {
+        let partition = Partition {
             is_first: false,
             share: Share::None,
-            ..self
-        }
+            ..Partition::default()
+        };
+        Shard { partition, ..self }
     }
 
     /// Whether this is the first shard, and others have slots.
     #[inline]
     pub fn is_spread(&self) -> bool {
-        self.is_first && self.share != Share::All
+        self.partition.is_first && self.partition.share != Share::All
     }
 
     /// Whether it has slots, but not all.
     #[inline]
     pub fn has_stretch(&self) -> bool {
-        matches!(self.share, Share::Some(_))
+        matches!(self.partition.share, Share::Some(_))
     }
 
     /// Whether what happens next must see all slots: what the node may do, or what the cluster is, has changed.
@@ -125,7 +158,7 @@ impl Shard {
     /// Whether a shard without all slots may not run a request.
     #[inline(never)]
     pub(super) fn stops_before(&self, args: Args<'_>, session: &Session) -> bool {
-        let Share::Some(slots) = &self.share else {
+        let Share::Some(slots) = &self.partition.share else {
             return true;
         };
         // What is evicted is chosen among all keys.
@@ -134,7 +167,7 @@ impl Shard {
         }
         match place(args, session) {
             Place::Slot(slot) => !slots.contains(&u16::from(slot)),
-            Place::First => !self.is_first,
+            Place::First => !self.partition.is_first,
             Place::Gathered => true,
         }
     }
@@ -157,14 +190,14 @@ impl Shard {
             && !self.is_busy();
         let is_free = self.is_serving()
             && leads
-            && !self.standing.is_replica
+            && !self.role.is_replica()
             && matches!(replication.failover(), Failover::None)
             && !self.node.pause.holds_expiry(self.now_ms)
             && !self.node.is_ending()
             && !self.must_gather()
             && self.params.notify_keyspace_events.is_empty()
             && self.excess() == 0;
-        match self.share == Share::All && nobody_needs_all && is_free {
+        match self.partition.share == Share::All && nobody_needs_all && is_free {
             true => self.dbs.divide(shards).map(SlotRanges::new),
             false => None,
         }
@@ -177,20 +210,20 @@ impl Shard {
 
     /// From now on it has these slots only.
     pub fn keep(&mut self, slots: Range<u16>) {
-        self.share = Share::Some(slots);
+        self.partition.share = Share::Some(slots);
     }
 
     /// Takes the keys of these slots from the first shard.
     pub fn take_stretch(&mut self, portion: KeyTransfer, slots: Range<u16>) {
         self.dbs.put_portion(portion);
-        self.share = Share::Some(slots);
+        self.partition.share = Share::Some(slots);
         let measured = self.node.spread.measured();
         self.stats.join_measurement(measured, &self.params);
     }
 
     /// Gives the first shard back what it has.
     pub fn give_back(&mut self) -> Option<KeyTransfer> {
-        match std::mem::replace(&mut self.share, Share::None) {
+        match std::mem::replace(&mut self.partition.share, Share::None) {
             Share::Some(slots) => self.dbs.take_portion(slots),
             Share::All | Share::None => None,
         }
@@ -203,7 +236,7 @@ impl Shard {
 
     /// All slots are here again.
     pub fn keep_all(&mut self) {
-        self.share = Share::All;
+        self.partition.share = Share::All;
     }
 
     /// What a shard beside the first does by itself; false if it has no key any more.
@@ -221,7 +254,7 @@ impl Shard {
     pub fn take_tally(&mut self) -> Option<Tally> {
         let held = self.dbs.iter().map(Holding::of);
         let held = held.fold(Holding::default(), |sum, held| sum + held);
-        let last = std::mem::replace(&mut self.said_to_hold, held);
+        let last = std::mem::replace(&mut self.partition.said_to_hold, held);
         if last != held {
             self.node.spread.hold(last, held);
         }

@@ -4,10 +4,10 @@ use almandine_catalog::Fault;
 use almandine_protocol::Reply;
 use almandine_storage::Kind;
 
+use super::Shard;
 use super::consistency::accesses_data;
 use super::executor::execute;
 use super::requests::Requests;
-use super::{Journalled, Shard};
 use crate::acl::Context;
 use crate::clients::session::{Replies, Session};
 use crate::commands::{Services, table};
@@ -69,7 +69,7 @@ impl Shard {
     pub(super) fn serve_after(&mut self, requests: Requests<'_>, session: &Session) {
         let ready = self.ready_keys();
         if !ready.is_empty() {
-            self.interrupt_run(requests, session);
+            self.timer().interrupt_run(requests, session);
             self.serve(ready);
         }
     }
@@ -138,11 +138,14 @@ impl Shard {
         };
         let (id, request) = (waiter.waiting.id, waiter.waiting.request.clone());
         let mut session = waiter.session.clone();
-        if let Some(refusal) = self.refusal_for_blocked(table::entry(id)) {
+        if let Some(refusal) = self.consistency.refusal_for_blocked(table::entry(id)) {
             return self.refuse_blocked(client, &refusal);
         }
         let (mut out, db, began) = (Vec::new(), session.db, self.stats.now());
-        if let Err(denial) = self.permit_now(id, request.args(), &mut session, Context::TopLevel) {
+        if let Err(denial) =
+            self.authorizer()
+                .permit_now(id, request.args(), &mut session, Context::TopLevel)
+        {
             let refusal = session.login.user().refusal(denial, table::entry(id));
             return self.refuse_blocked(client, &refusal);
         }
@@ -174,7 +177,10 @@ impl Shard {
     pub(super) fn time_out(&mut self, client: u64) {
         let mut answer = Vec::new();
         if let Some(waiter) = self.others.blocked.get(client) {
-            if let Some(refusal) = self.refusal_for_blocked(table::entry(waiter.waiting.id)) {
+            if let Some(refusal) = self
+                .consistency
+                .refusal_for_blocked(table::entry(waiter.waiting.id))
+            {
                 return self.refuse_blocked(client, &refusal);
             }
             let mut reply = Reply::new(&mut answer, waiter.session.version);
@@ -190,10 +196,7 @@ impl Shard {
     /// write does.
     pub fn end_flush(&mut self, client: u64) {
         if self.node.journal.is_on() {
-            self.journalled = Some(Journalled {
-                offset: self.node.journal.offset(),
-                is_awaited: true,
-            });
+            self.writer.await_offset(self.node.journal.offset());
         }
         self.release(client, b"+OK\r\n".to_vec());
     }
@@ -217,7 +220,7 @@ impl Shard {
         let command = table::entry(waiter.waiting.id);
         let reveals_data =
             failed.is_none() && (accesses_data(command) || command.runs_transaction());
-        self.has_observed |= reveals_data;
+        self.consistency.observe(reveals_data);
         let client = &waiter.session.client;
         self.others.outgoing.unblock(client, answer, reveals_data);
     }

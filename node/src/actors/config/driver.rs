@@ -318,7 +318,7 @@ impl ClusterDriver {
             return;
         };
         let mut heard = cluster.heard();
-        heard.peers.entry(peer).or_default().is_connected = is_dialled.is_some();
+
         heard.links.retain(|link| link.node != peer);
         heard.links.extend(is_dialled.map(|is_dialled| Link {
             direction: match is_dialled {

@@ -105,7 +105,11 @@ impl FailureDetectorActor {
         let Some(failover) = &mut self.failover else {
             return;
         };
+        let changes_link = matches!(event, Event::LinkUp { .. } | Event::LinkLost { .. });
         let effects = failover.handle(now, event);
+        if changes_link {
+            self.tell_peers();
+        }
         for effect in effects {
             self.carry_out(effect, now);
         }

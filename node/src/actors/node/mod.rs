@@ -12,7 +12,6 @@ use std::time::Instant;
 
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, SpawnHandle, System};
 use actix_rt::ArbiterHandle;
-use almandine_engine::clients::pause::{PauseScope, Purpose};
 use almandine_engine::journal::History;
 use almandine_engine::node::Node;
 use almandine_engine::node::orders::Ending;
@@ -41,9 +40,6 @@ use super::shard::handle::Shards;
 use super::shard::messages::{Load, Serve};
 use crate::actors::connection::workers::Worker;
 use crate::actors::shard::messages::Recovered;
-
-/// How long requests wait at most for the first role of a node, which takes a few writes to the vault.
-const STARTUP_MS: i64 = 5000;
 
 /// See the module.
 pub struct NodeActor {
@@ -442,15 +438,7 @@ impl Handler<Recovered> for NodeActor {
         let Some(shard) = self.shards.first() else {
             return;
         };
-        if self.node.cluster.is_some() {
-            let (now_ms, pause) = (now_ms(), &self.node.pause);
-            pause.begin(
-                Purpose::Startup,
-                now_ms + STARTUP_MS,
-                PauseScope::All,
-                now_ms,
-            );
-        }
+
         let served = shard.send(Serve { is_complete });
         let (config, shard) = (self.config.clone(), shard.clone());
         actix_rt::spawn(async move {

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler};
 use almandine_engine::clients::pause::Purpose;
+use almandine_engine::node::role::RoleMessage;
 use almandine_engine::process::moment::Moment;
 use almandine_engine::shard::Shard;
-use tracing::info;
 
 use super::ShardActor;
 use super::handle::LocalShard;
 use super::messages::{
-    AcceptData, Acknowledged, Adopt, AdvanceFailover, BecomePrimary, CancelCopy, ContinueStream,
-    EndFailover, EndStartup, FollowError, FollowPrimary, HasData, MakeRoom, NotifyClients,
-    PauseWrites, Preserved, ResumeWrites, Room, StandBy, WritesPaused,
+    AcceptData, Acknowledged, Adopt, AdvanceFailover, CancelCopy, ChangeRole, ContinueStream,
+    EndFailover, EndStartup, FollowError, HasData, MakeRoom, NotifyClients, PauseWrites, Preserved,
+    ResumeWrites, Room, WritesPaused,
 };
 use crate::actors::pubsub::messages::Published;
 
@@ -33,13 +33,15 @@ impl LocalShard {
 }
 
 impl ShardActor {
-    pub(super) fn promote(&self, epoch: u64) {
-        info!(epoch, "This node is the primary of its shard");
+    pub(super) fn change_role(&self, message: &RoleMessage) {
         self.shard.with(|shard| {
             shard.begin(Moment::now());
-            shard.become_primary();
+            shard.change_role(message);
         });
-        self.node.pause.end(Purpose::Accession);
+        // Writers that wait for a promotion resume once the primary is known.
+        if *message != RoleMessage::StandBy {
+            self.node.pause.end(Purpose::Accession);
+        }
     }
 
     /// The precondition of replacing the dataset of a cluster or group member.
@@ -185,30 +187,17 @@ impl Handler<Acknowledged> for ShardActor {
     }
 }
 
-impl Handler<BecomePrimary> for ShardActor {
+impl Handler<ChangeRole> for ShardActor {
     type Result = ();
 
-    fn handle(&mut self, BecomePrimary { epoch }: BecomePrimary, _: &mut Context<Self>) {
-        match &mut self.rewinding {
-            Some(rewinding) => rewinding.promotion = Some(epoch),
-            None => self.promote(epoch),
+    fn handle(&mut self, ChangeRole(message): ChangeRole, _: &mut Context<Self>) {
+        if let Some(rewinding) = &mut self.rewinding {
+            rewinding.defers_promotion = message == RoleMessage::BecomePrimary;
+            if rewinding.defers_promotion {
+                return;
+            }
         }
-    }
-}
-
-impl Handler<FollowPrimary> for ShardActor {
-    type Result = ();
-
-    fn handle(&mut self, follow: FollowPrimary, _: &mut Context<Self>) {
-        let FollowPrimary { host, port, epoch } = follow;
-        info!(host, port, epoch, "This node is a replica of this primary");
-        self.cancel_promotion();
-        self.shard.with(|shard| {
-            shard.begin(Moment::now());
-            shard.follow_primary(&host, port);
-        });
-        // Whoever has waited for this node to lead hears that it does not.
-        self.node.pause.end(Purpose::Accession);
+        self.change_role(&message);
     }
 }
 
@@ -245,19 +234,6 @@ impl Handler<ResumeWrites> for ShardActor {
 
     fn handle(&mut self, _: ResumeWrites, _: &mut Context<Self>) {
         self.node.pause.end(Purpose::Failover);
-    }
-}
-
-impl Handler<StandBy> for ShardActor {
-    type Result = ();
-
-    fn handle(&mut self, _: StandBy, _: &mut Context<Self>) {
-        info!("This node is a replica without a primary until the cluster names one");
-        self.cancel_promotion();
-        self.shard.with(|shard| {
-            shard.begin(Moment::now());
-            shard.stand_by();
-        });
     }
 }
 

@@ -10,6 +10,7 @@ use almandine_cluster::refusal::Refusal;
 use almandine_cluster::topology::Applied;
 use almandine_engine::clients::session::Session;
 use almandine_engine::journal::{Awaited, History, Id};
+use almandine_engine::node::role::RoleMessage;
 use almandine_engine::replication::Obstacle;
 use almandine_engine::report::{Detail, ShardReport};
 use almandine_engine::shard::following::Copy;
@@ -355,30 +356,10 @@ pub struct Decided {
     pub outcome: Result<Applied, Refusal>,
 }
 
-/// The node leads its shard from now on, by this decision. Sent by `ConfigActor`.
-#[derive(Debug, Clone, Copy, Message)]
+/// Applies the role that the Raft log assigns to this node. Sent by `ConfigActor`.
+#[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
-pub struct BecomePrimary {
-    /// Of the shard of the cluster.
-    pub epoch: u64,
-}
-
-/// The node follows this primary from now on, by this decision. Sent by `ConfigActor`.
-#[derive(Debug, Clone, PartialEq, Eq, Message)]
-#[rtype(result = "()")]
-pub struct FollowPrimary {
-    /// Where its clients are served.
-    pub host: String,
-    /// See `host`.
-    pub port: u16,
-    /// Of the shard of the cluster.
-    pub epoch: u64,
-}
-
-/// Nobody knows yet whom the node follows: it presents itself as a replica without a primary. Sent by `ConfigActor`.
-#[derive(Debug, Clone, Copy, Message)]
-#[rtype(result = "()")]
-pub struct StandBy;
+pub struct ChangeRole(pub RoleMessage);
 
 /// Begin no write until then. Sent by `FailureDetectorActor` through `ConfigActor`; answered to `tell` when none is under way
 /// any more.

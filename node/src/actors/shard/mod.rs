@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Recipient, WrapFuture};
+use almandine_engine::clients::pause::{PauseScope, Purpose};
 use almandine_engine::clients::session::Session;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::Moment;
@@ -255,10 +256,22 @@ impl Handler<Load> for ShardActor {
     }
 }
 
+/// How long requests wait at most for a member's first role, which takes a few writes to the metadata store.
+const STARTUP_MS: i64 = 5000;
+
 impl Handler<Serve> for ShardActor {
     type Result = ();
 
     fn handle(&mut self, Serve { is_complete }: Serve, _: &mut Context<Self>) {
+        if self.node.cluster.is_some() {
+            let now_ms = Moment::now().ms;
+            self.node.pause.begin(
+                Purpose::Startup,
+                now_ms + STARTUP_MS,
+                PauseScope::All,
+                now_ms,
+            );
+        }
         let (changes, _) = self.shard.with(|shard| {
             shard.set_whole(is_complete);
             shard.serve_clients();

@@ -1,6 +1,7 @@
 //! The shard's part of a rewind: it drops its keys and reloads them from the truncated AOF.
 
 use actix::{Context, Handler};
+use almandine_engine::node::role::RoleMessage;
 use almandine_engine::process::moment::Moment;
 use tracing::{error, info};
 
@@ -12,8 +13,8 @@ use super::messages::{FollowError, Rewind, Undone};
 pub(super) struct Rewinding {
     /// Whether the data was complete before.
     was_whole: bool,
-    /// The epoch of a promotion that waits for the keys.
-    pub(super) promotion: Option<u64>,
+    /// Whether a promotion waits for the keys. A later role cancels it.
+    pub(super) defers_promotion: bool,
 }
 
 impl Handler<Rewind> for ShardActor {
@@ -33,7 +34,7 @@ impl Handler<Rewind> for ShardActor {
         })?;
         self.rewinding = (rewind.undone == Undone::Writes).then_some(Rewinding {
             was_whole,
-            promotion: None,
+            defers_promotion: false,
         });
         Ok(())
     }
@@ -56,15 +57,8 @@ impl ShardActor {
             offset,
             "Rewound the dataset to the offset that the primary shares"
         );
-        if let Some(epoch) = rewinding.promotion {
-            self.promote(epoch);
-        }
-    }
-
-    /// A later role replaces a promotion that still waits.
-    pub(super) fn cancel_promotion(&mut self) {
-        if let Some(rewinding) = &mut self.rewinding {
-            rewinding.promotion = None;
+        if rewinding.defers_promotion {
+            self.change_role(&RoleMessage::BecomePrimary);
         }
     }
 }

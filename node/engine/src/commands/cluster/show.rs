@@ -23,9 +23,10 @@ pub(super) fn with_view<T>(
 ) -> Result<T, Fault> {
     let (cluster, cluster_view) = (call.services.cluster(), call.cluster.slots());
     let (cluster, cluster_view) = cluster.zip(cluster_view).ok_or(DISABLED)?;
-    let mut heard = cluster.heard();
+    let heard = cluster.heard();
+    let mut peers = heard.peers.clone();
     // This node's replication progress comes from local state.
-    let own = heard.peers.entry(cluster_view.myself).or_default();
+    let own = peers.entry(cluster_view.myself).or_default();
     own.offset = call.services.journal().offset();
     own.is_linked = call
         .services
@@ -36,6 +37,7 @@ pub(super) fn with_view<T>(
     let topology = call.cluster.topology().unwrap_or(&cluster_view.topology);
     let view = View {
         topology,
+        peers: &peers,
         over_tls: call.session.client.tls.is_some(),
         ..cluster_view.view(&heard)
     };

@@ -6,6 +6,7 @@ use almandine_protocol::number;
 
 use crate::commands::{Call, Outcome};
 use crate::journal::{History, Id};
+use crate::node::role::RoleMessage;
 use crate::replication::{Announced, Attachment, Start};
 
 /// Length limit in bytes for the address that a replica announces.
@@ -150,7 +151,7 @@ fn take_over(call: &mut Call<'_>, id: Option<Id>) -> Outcome {
     }
     tracing::info!("Failover request was accepted, this node is a primary now");
     let mut change = call.role_change();
-    change.lead();
+    change.apply(&RoleMessage::BecomePrimary);
     change.tell_group(None);
     Ok(())
 }

@@ -6,6 +6,7 @@ use almandine_protocol::number;
 
 use super::group;
 use crate::commands::{Call, Outcome};
+use crate::node::role::RoleMessage;
 
 pub(super) fn replicaof(call: &mut Call<'_>) -> Outcome {
     if call.services.mode().shows_slots() {
@@ -19,7 +20,7 @@ pub(super) fn replicaof(call: &mut Call<'_>) -> Outcome {
         if is_in_group {
             return group::replicaof(call, None);
         }
-        call.role_change().lead();
+        call.role_change().apply(&RoleMessage::BecomePrimary);
         call.reply.ok();
         return Ok(());
     }
@@ -47,7 +48,8 @@ pub(super) fn replicaof(call: &mut Call<'_>) -> Outcome {
     if is_in_group {
         return group::replicaof(call, Some(ExternalPrimary { host, port }));
     }
-    call.role_change().follow(&host, port);
+    call.role_change()
+        .apply(&RoleMessage::FollowPrimary { host, port });
     call.reply.ok();
     Ok(())
 }

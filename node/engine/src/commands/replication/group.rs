@@ -76,7 +76,7 @@ fn member_at(topology: &Topology, place: &ExternalPrimary) -> Option<NodeId> {
 /// Returns whether a switchover within the group is in progress.
 pub(super) fn is_switching(call: &Call<'_>) -> bool {
     let cluster = call.services.cluster();
-    cluster.is_some_and(|cluster| cluster.heard().is_switching)
+    cluster.is_some_and(|cluster| cluster.has_switchover(&cluster.heard()))
 }
 
 /// Aborts the group's switchover.
@@ -109,7 +109,7 @@ pub(super) fn begin(call: &mut Call<'_>, plan: &Plan) -> bool {
     }
     // Set the flag now, so that the very next command sees the switchover.
     if let Some(cluster) = call.services.cluster() {
-        cluster.heard().is_switching = true;
+        cluster.count_switchover_request();
     }
     call.services.orders().give(Order::Switch(Switch::Begin {
         to: plan.target.as_ref().and_then(|_| members.first().copied()),

@@ -11,6 +11,7 @@ use almandine_protocol::{Batch, Limits, Parser};
 use super::*;
 use crate::commands::table;
 use crate::node::Node;
+use crate::node::role::RoleMessage;
 
 struct Stage {
     shard: Shard,
@@ -253,13 +254,16 @@ fn a_copy_that_will_not_come_any_more_leaves_a_node_that_says_so_when_it_leads()
     let id = stage.shard.node.journal.history().id();
     stage.shard.make_room_for_copy();
     stage.shard.begin(Moment::of_day(stage.now_ms));
-    stage.shard.follow_primary("127.0.0.1", 2);
+    stage.shard.change_role(&RoleMessage::FollowPrimary {
+        host: "127.0.0.1".into(),
+        port: 2,
+    });
     assert_eq!(stage.ask("get old"), "$-1\r\n");
     assert_eq!(stage.journal(), "set old v;");
     assert!(!stage.shard.holds_data(), "nothing that may be saved");
     assert_ne!(stage.shard.node.journal.history().id(), id);
     stage.shard.begin(Moment::of_day(stage.now_ms));
-    stage.shard.become_primary();
+    stage.shard.change_role(&RoleMessage::BecomePrimary);
     stage.shard.journal();
     assert!(
         stage.journal().ends_with(";FLUSHALL;"),

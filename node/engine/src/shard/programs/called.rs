@@ -29,7 +29,7 @@ impl Shard {
     ) -> Result<(), Fault> {
         let flags = script.flags;
         let has = |flag| flags.contains(flag);
-        let is_stale = self.standing.is_cut_off && !self.params.replica_serve_stale_data;
+        let is_stale = self.role.is_link_down() && !self.params.replica_serve_stale_data;
         if has(ProgramFlags::UNDECLARED) {
             return match is_stale {
                 true => Err(Fault::new(
@@ -49,7 +49,7 @@ impl Shard {
             ));
         }
         if !has(ProgramFlags::NO_WRITES) {
-            let is_replica = self.standing.is_replica && self.params.replica_read_only;
+            let is_replica = self.role.is_replica() && self.params.replica_read_only;
             if is_replica || self.cluster.bars_writes {
                 return Err(Fault::new(
                     "READONLY Can not run script with write flag on readonly replica.",
@@ -63,7 +63,7 @@ impl Shard {
                     "ERR Can not execute a script with write flag using *_ro command.",
                 ));
             }
-            if self.lacks_replicas {
+            if self.role.lacks_replicas() {
                 return Err(Fault::new("NOREPLICAS Not enough good replicas to write."));
             }
         }
@@ -140,7 +140,8 @@ impl Shard {
         if flags.contains(Flags::NOSCRIPT) || command.handler().is_none() {
             return Err(NOT_ALLOWED);
         }
-        self.permit_now(id, args, session, Context::Lua)
+        self.authorizer()
+            .permit_now(id, args, session, Context::Lua)
             .map_err(|denial| {
                 let refusal = session.login.user().refusal(denial, command);
                 let reason = refusal.text_bytes();
@@ -157,14 +158,14 @@ impl Shard {
             if let Some(reason) = self.node.write_refusal() {
                 return Err(Fault::text(reason));
             }
-            if self.limits_writes {
+            if self.role.limits_writes() {
                 self.refuse_writes(command, session)?;
             }
         }
         if rules.lacks_memory && !rules.has_written && flags.contains(Flags::DENYOOM) {
             return Err(NO_MEMORY);
         }
-        if self.standing.is_cut_off && self.refuse_stale(command).is_err() {
+        if self.role.is_link_down() && self.refuse_stale(command).is_err() {
             return Err(Fault::new(
                 "ERR Can not execute the command on a stale replica",
             ));
@@ -176,7 +177,7 @@ impl Shard {
 impl Shard {
     /// `redis.acl_check_cmd`: whether the user of the caller may have a command run.
     pub(super) fn answer_permission(&self, machine: &mut Machine, session: &mut Session) {
-        self.look_at_login(session);
+        self.authorizer().look_at_login(session);
         let (request, reply) = machine.request_and_reply();
         let args = Args::new(&request.bytes, &request.spans);
         let mut answer = |text: &[u8]| reply.extend_from_slice(text);

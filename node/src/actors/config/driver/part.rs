@@ -3,11 +3,12 @@
 use actix::Addr;
 use almandine_cluster::machine::Assignment;
 use almandine_cluster::topology::ExternalPrimary;
+use almandine_engine::node::role::RoleMessage;
 use tracing::info;
 
 use super::ClusterDriver;
 use crate::actors::shard::ShardActor;
-use crate::actors::shard::messages::{BecomePrimary, EndStartup, FollowPrimary, StandBy};
+use crate::actors::shard::messages::{ChangeRole, EndStartup};
 
 /// What the shard is to be.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,10 +17,18 @@ pub(super) enum Part {
         epoch: u64,
     },
     /// The primary of a replication group that copies a server outside.
-    Copyist(FollowPrimary),
-    Replica(FollowPrimary),
+    Copyist(SyncSource),
+    Replica(SyncSource),
     /// Nobody knows yet.
     Undecided,
+}
+
+/// The server to replicate from, and the shard's epoch when it was assigned.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct SyncSource {
+    host: String,
+    port: u16,
+    epoch: u64,
 }
 
 impl ClusterDriver {
@@ -28,11 +37,11 @@ impl ClusterDriver {
             Assignment::Primary { epoch, outside } if self.may_begin_to_lead() => match outside {
                 None => Part::Primary { epoch },
                 Some(ExternalPrimary { host, port }) => {
-                    Part::Copyist(FollowPrimary { host, port, epoch })
+                    Part::Copyist(SyncSource { host, port, epoch })
                 }
             },
             Assignment::Replica { epoch, primary } => match primary.ip {
-                Some(ip) => Part::Replica(FollowPrimary {
+                Some(ip) => Part::Replica(SyncSource {
                     host: ip.to_string(),
                     port: primary.port_for(self.node.params().tls_replication),
                     epoch,
@@ -72,13 +81,22 @@ impl ClusterDriver {
     }
 
     fn change_part(&mut self, shard: &Addr<ShardActor>, part: Part) {
-        info!(?part, "The cluster gives this node another role");
         self.note_next_role(&part);
-        match part.clone() {
-            Part::Primary { epoch } => shard.do_send(BecomePrimary { epoch }),
-            Part::Replica(follow) | Part::Copyist(follow) => shard.do_send(follow),
-            Part::Undecided => shard.do_send(StandBy),
-        }
+        shard.do_send(ChangeRole(match part.clone() {
+            Part::Primary { epoch } => {
+                info!(epoch, "This node is the primary of its shard");
+                RoleMessage::BecomePrimary
+            }
+            Part::Replica(source) | Part::Copyist(source) => {
+                let SyncSource { host, port, epoch } = source;
+                info!(host, port, epoch, "This node is now a replica");
+                RoleMessage::FollowPrimary { host, port }
+            }
+            Part::Undecided => {
+                info!("Waiting for the cluster to confirm this node's role");
+                RoleMessage::StandBy
+            }
+        }));
         let before = self.part.replace(part);
         self.note_deposition(before.as_ref());
     }

@@ -35,6 +35,9 @@ impl ClusterDriver {
             info!(to = to.map(NodeId::to_hex), is_forced, "FAILOVER requested");
         }
         self.step_switchover(Event::Request(switch));
+        if let (Switch::Begin { .. }, Some(cluster)) = (switch, self.shared()) {
+            cluster.heard().switchovers_received += 1;
+        }
         self.tick_switchover();
     }
 

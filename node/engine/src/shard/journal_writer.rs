@@ -1,0 +1,75 @@
+//! Appends the writes of a batch to the journal, and tracks the offset that its replies must wait for.
+
+use crate::journal::changes::Effects;
+use crate::journal::{Changes, Journal};
+
+/// Writes that have been appended to the journal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Journalled {
+    /// The offset after them.
+    pub offset: u64,
+    /// Whether replies wait until they are durable.
+    pub is_awaited: bool,
+}
+
+/// One shard's side of the journal.
+#[derive(Debug, Default)]
+pub(super) struct JournalWriter {
+    /// The journal's count of requests for a SELECT, when this shard last checked.
+    reselections: u64,
+    /// Writes that were appended before the end of the current batch.
+    early: Option<Journalled>,
+}
+
+impl JournalWriter {
+    /// Makes `changes` buffer writes, starting with a SELECT if the journal has a new reader.
+    #[inline]
+    pub(super) fn start_batch(&mut self, journal: &Journal, changes: &mut Changes) {
+        let reselections = journal.reselections();
+        let buffer = changes.effects.get_or_insert_default();
+        if std::mem::replace(&mut self.reselections, reselections) != reselections {
+            buffer.reselect();
+        }
+    }
+
+    /// Appends and clears `buffer`. Returns the last writes of the batch, if it had any.
+    #[inline]
+    pub(super) fn flush(
+        &mut self,
+        journal: &Journal,
+        buffer: Option<&mut Effects>,
+    ) -> Option<Journalled> {
+        let early = self.early.take();
+        let Some(buffer) = buffer.filter(|buffer| !buffer.is_empty()) else {
+            return early;
+        };
+        let journalled = Journalled {
+            offset: journal.append(buffer.bytes()),
+            is_awaited: buffer.is_awaited(),
+        };
+        buffer.clear();
+        Some(journalled)
+    }
+
+    /// Appends the first `length` buffered bytes: the writes that precede a suspended script in its batch. Their replies are sent
+    /// before the script ends, so they need an offset to wait for.
+    pub(super) fn flush_prefix(&mut self, journal: &Journal, changes: &mut Changes, length: usize) {
+        if let Some(buffer) = changes.effects.as_mut().filter(|_| length > 0) {
+            self.await_offset(journal.append(&buffer.bytes()[..length]));
+            buffer.remove_prefix(length);
+        }
+    }
+
+    /// Makes the replies of this batch wait for `offset`.
+    pub(super) fn await_offset(&mut self, offset: u64) {
+        self.early = Some(Journalled {
+            offset,
+            is_awaited: true,
+        });
+    }
+
+    /// Keeps the result of a flush in the middle of a batch for the flush at its end.
+    pub(super) fn carry_over(&mut self, journalled: Option<Journalled>) {
+        self.early = journalled;
+    }
+}

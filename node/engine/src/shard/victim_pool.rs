@@ -1,0 +1,130 @@
+//! Chooses keys to evict by sampling, as `maxmemory-policy` requires.
+
+use almandine_catalog::params::{Params, Policy};
+use almandine_storage::{Candidate, Databases, Rng};
+
+/// Number of candidates that are kept between evictions.
+const POOL: usize = 16;
+
+/// The best eviction candidates of earlier samples.
+#[derive(Debug, Default)]
+pub(super) struct VictimPool {
+    /// Round-robin position of the random policies.
+    next_db: usize,
+    /// Sorted, with the best candidate last.
+    pool: Vec<Victim>,
+}
+
+#[derive(Debug, Clone)]
+struct Victim {
+    db: usize,
+    key: Vec<u8>,
+    idleness: u64,
+}
+
+impl VictimPool {
+    /// Returns the database and the key to evict next, or `None` if the policy allows none.
+    pub(super) fn next(
+        &mut self,
+        dbs: &mut Databases,
+        rng: &mut Rng,
+        params: &Params,
+    ) -> Option<(usize, Vec<u8>)> {
+        match params.maxmemory_policy {
+            Policy::NoEviction => None,
+            policy @ (Policy::AllkeysRandom | Policy::VolatileRandom) => {
+                self.random_victim(dbs, rng, policy.only_volatile())
+            }
+            _ => self.pooled_victim(dbs, rng, params),
+        }
+    }
+
+    fn random_victim(
+        &mut self,
+        dbs: &mut Databases,
+        rng: &mut Rng,
+        only_timed: bool,
+    ) -> Option<(usize, Vec<u8>)> {
+        let count = dbs.count();
+        for _ in 0..count {
+            self.next_db = (self.next_db + 1) % count;
+            let db = self.next_db;
+            if let Some(candidate) = dbs[db].candidate(rng, only_timed) {
+                return Some((db, candidate.key().to_vec()));
+            }
+        }
+        None
+    }
+
+    /// Samples every database into the pool, and takes the best key out of it.
+    fn pooled_victim(
+        &mut self,
+        dbs: &mut Databases,
+        rng: &mut Rng,
+        params: &Params,
+    ) -> Option<(usize, Vec<u8>)> {
+        let policy = params.maxmemory_policy;
+        while self.fill_pool(dbs, rng, params) {
+            while let Some(Victim { db, key, .. }) = self.pool.pop() {
+                // It may have lost its time to live since, or have been blessed.
+                let keys = &mut dbs[db];
+                let may_go = !policy.only_volatile() || keys.expire_at(&key) != Some(None);
+                if may_go && keys.is_kept(&key) != Some(true) {
+                    return Some((db, key));
+                }
+            }
+        }
+        self.pool.clear();
+        None
+    }
+
+    /// False if there is no key to be evicted.
+    fn fill_pool(&mut self, dbs: &Databases, rng: &mut Rng, params: &Params) -> bool {
+        let policy = params.maxmemory_policy;
+        let (only_timed, mut has_any) = (policy.only_volatile(), false);
+        for (db, keys) in dbs.iter().enumerate() {
+            if keys.is_empty() {
+                continue;
+            }
+            let mut left = params.maxmemory_samples;
+            while left > 0 {
+                let before = left;
+                for candidate in keys.candidates(rng, only_timed).take(left) {
+                    let idleness = match policy {
+                        Policy::VolatileTtl => {
+                            let end = candidate.expire_at().unwrap_or(i64::MAX);
+                            (i64::MAX - end.max(0)) as u64
+                        }
+                        _ => candidate.idleness,
+                    };
+                    self.consider(db, &candidate, idleness);
+                    left -= 1;
+                }
+                if left == before {
+                    break;
+                }
+                has_any = true;
+            }
+        }
+        has_any
+    }
+
+    /// Keeps the candidate in mind if it is better than another that is.
+    fn consider(&mut self, db: usize, candidate: &Candidate<'_>, idleness: u64) {
+        let pool = &mut self.pool;
+        let is_full = pool.len() >= POOL;
+        if is_full && pool[0].idleness >= idleness {
+            return;
+        }
+        let key = candidate.key();
+        if pool.iter().any(|known| known.key == key && known.db == db) {
+            return;
+        }
+        if is_full {
+            pool.remove(0);
+        }
+        let place = pool.partition_point(|known| known.idleness < idleness);
+        let key = key.to_vec();
+        pool.insert(place, Victim { db, key, idleness });
+    }
+}

@@ -1,4 +1,4 @@
-//! Figures of our node beside its peers: `cargo bench -p almandine-tests -- help`.
+//! Benchmarks Almandine against the reference servers: `cargo bench -p almandine-tests -- help`.
 
 mod over_tls;
 
@@ -12,7 +12,7 @@ use almandine_tests::bench::{
 };
 use almandine_tests::flags::Flags;
 
-/// Why a bench gave up, for people.
+/// An error message for the user.
 type Failure = String;
 
 const HELP: &str = "\
@@ -44,7 +44,7 @@ cargo bench -p almandine-tests -- [throughput|wall|memory|latency|slow|files|cop
 ";
 
 fn main() -> ExitCode {
-    // Cargo says `--bench` to every bench.
+    // Cargo passes `--bench` to every benchmark.
     let args = std::env::args().skip(1).filter(|arg| arg != "--bench");
     match run(&args.collect::<Vec<_>>()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -79,7 +79,7 @@ fn run(args: &[String]) -> Result<(), Failure> {
         .map_err(|error| error.to_string())
 }
 
-/// What the bench of this name has found.
+/// Runs the benchmark named `mode` and returns its report.
 fn play(
     mode: &str,
     mut flags: Flags,

@@ -1,5 +1,6 @@
-//! Writes numbers to a set as programs on the `redis` crate do, and says each that is acknowledged. Arguments: the key, the ports of
-//! the Sentinels on the loopback interface.
+//! Adds numbers to a set using the `redis` crate's Sentinel client, and prints each acknowledged number.
+//!
+//! Arguments: the key, then the Sentinel ports on the loopback interface.
 
 use std::io::{self, Write, stdout};
 use std::sync::mpsc;
@@ -10,7 +11,7 @@ use redis::sentinel::{SentinelClient, SentinelServerType};
 use redis::{Commands, Connection, RedisResult};
 
 const PAUSE: Duration = Duration::from_millis(5);
-/// A host that stands still closes nothing.
+/// Needed because a frozen host never closes its connections.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -22,7 +23,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for number in 0_u64.. {
         while let Err(error) = write(&sentinels, &mut connection, &key, number) {
             connection = None;
-            // The library asks them in their order, and waits for the first that takes its connection.
+            // The library tries Sentinels in order and blocks on the first that accepts the connection.
             sentinels.rotate_left(1);
             writeln!(stdout(), "! {error}")?;
             thread::sleep(PAUSE);
@@ -46,13 +47,13 @@ fn write(
     connection.sadd(key, number)
 }
 
-/// A connection to the primary. The library sets no limit to what a Sentinel takes, so it waits for it on a thread of its own.
+/// Connects to the primary. Uses a separate thread because the library has no timeout for Sentinel queries.
 fn connect(sentinels: Vec<String>) -> RedisResult<Connection> {
     let (done, outcome) = mpsc::channel();
     thread::spawn(move || {
         let kind = SentinelServerType::Master;
         let client = SentinelClient::build(sentinels, "mymaster", None, kind);
-        // Whoever has waited for it may be gone.
+        // The caller may have timed out.
         let _ = done.send(client.and_then(|mut client| client.get_connection()));
     });
     let late = |_| io::Error::from(io::ErrorKind::TimedOut);

@@ -1,5 +1,5 @@
-//! Users as processes see them: files in both directions, all threads of a node, replicas that log in, and where passwords must
-//! not stand.
+//! ACLs end to end: file compatibility with Redis, changes across threads, replica authentication and password
+//! redaction.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
@@ -46,13 +46,13 @@ fn make_users(client: &mut Client) {
     }
 }
 
-/// ACL LIST in the words of Redis: Valkey tells of databases where all are allowed, too.
+/// Returns ACL LIST in Redis's format, without Valkey's `alldbs` flag.
 fn users(server: &Running) -> Vec<String> {
     let lines = say(&mut server.client(), "ACL LIST").elements();
     let lines = lines.expect("a list").into_iter();
     lines
         .map(|line| line.text().expect("a line").replace(" alldbs", ""))
-        // Valkey 9.1 takes the flag and does not show it.
+        // Valkey 9.1 accepts this flag but does not list it.
         .map(|line| line.replace(" sanitize-payload", ""))
         .collect()
 }
@@ -108,7 +108,7 @@ fn a_wrong_file_changes_nobody() {
     );
     assert_eq!(users(&node).len(), 2);
     assert_eq!(say(&mut bob, "GET a"), Value::NilBulk);
-    // Whoever is still there stays connected, with the new rules; others are cut off.
+    // Clients of remaining users stay connected under the new rules; clients of removed users are disconnected.
     fs::write(&file, "user bob on nopass ~* +set").expect("a file");
     ok(&mut client, "ACL LOAD");
     refused(&mut bob, "GET a", "NOPERM ");
@@ -146,7 +146,7 @@ fn config_rewrite_keeps_users_over_a_restart_and_redis_reads_them() {
         users(&node)
     };
     let text = fs::read_to_string(&file).expect("the file");
-    // A line that is true stays as it was written.
+    // A line that is still accurate is kept verbatim.
     assert!(
         text.starts_with("# mine\nuser bob on >x ~* +get\n"),
         "{text}"
@@ -157,7 +157,7 @@ fn config_rewrite_keeps_users_over_a_restart_and_redis_reads_them() {
     );
     let mut node = begin(Server::Almandine).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(users(&node), before);
-    // Another password than that of requirepass is in the user's own line.
+    // A password that differs from `requirepass` is stored in the `user` directive.
     let mut client = node.client();
     ok(&mut client, "CONFIG SET requirepass one");
     ok(&mut client, "ACL SETUSER default resetpass >two");
@@ -182,7 +182,7 @@ fn config_rewrite_keeps_users_over_a_restart_and_redis_reads_them() {
     }
 }
 
-/// A node with several shards: each connection is carried by one of the threads, and keys are with several.
+/// Uses several shards, so that both connections and keys are distributed across threads.
 #[test]
 fn a_change_holds_on_all_threads_when_it_is_answered() {
     let node = TestNode::start_with(&[
@@ -243,7 +243,7 @@ fn replicas_log_in_with_a_user_of_their_own() {
     let ours = [Server::Almandine].into_iter();
     for server in ours.chain(Server::newer_peers()) {
         let start = Start::new(server).args(match args {
-            // Peers want the port as a word of its own.
+            // Redis and Valkey need the port as a separate argument.
             [of, _, rest @ ..] => {
                 let place = [address.ip().to_string(), address.port().to_string()];
                 let mut words = vec![of.to_owned(), place[0].clone(), place[1].clone()];

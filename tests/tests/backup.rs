@@ -1,4 +1,4 @@
-//! BACKUP: a directory from which any server starts with the data of the moment when the backup was sealed.
+//! BACKUP: any server started from the backup directory has the data as of BACKUP SEAL.
 
 use std::fs;
 use std::time::Duration;
@@ -28,7 +28,7 @@ fn until(client: &mut Client, expected: &str) {
     assert!(is_so, "{:?} and not {expected}", state(client));
 }
 
-/// The files of the backup in the place where a server looks for them.
+/// Copies the backup into the `appendonlydir` of a new data directory.
 fn restored(node: &TestNode) -> Directory {
     let (from, copy) = (node.dir().join("backupdir"), Directory::new());
     let into = copy.path("appendonlydir");
@@ -112,7 +112,7 @@ fn nobody_starts_from_the_log_of_a_backup() {
         Value::Integer(1),
         "as in dump.rdb"
     );
-    // It is a file of its own if the backup comes before it, too.
+    // Enabling the AOF during a backup must not reuse the backup's files either.
     ok(&mut client, "BACKUP CLEANUP");
     ok(&mut client, "CONFIG SET appendonly no");
     ok(&mut client, "BACKUP START");
@@ -155,7 +155,7 @@ fn a_backup_that_was_aborted_leaves_nothing_behind() {
     assert!(!manifest.exists(), "nobody shall start from it");
 }
 
-/// Sends all lines in one write, so that the node carries out the later ones while its actors still work on the earlier ones.
+/// Sends all commands in one write, so that later ones execute while the actors are still processing earlier ones.
 #[track_caller]
 fn pipeline(client: &mut Client, lines: &[&str]) {
     let requests: Vec<Vec<_>> = lines.iter().map(|line| line.split(' ').collect()).collect();

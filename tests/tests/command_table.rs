@@ -1,6 +1,6 @@
-//! What COMMAND says about our commands is what Redis or Valkey says: arity, flags, key positions, ACL categories.
+//! COMMAND reports the same arity, flags, key positions and ACL categories as Redis or Valkey.
 //!
-//! `UPDATE_EXPECT=1` with `ALMANDINE_PEER_REDIS810` and `ALMANDINE_PEER_VALKEY` writes `data/commands.jsonl` anew.
+//! `UPDATE_EXPECT=1` with `ALMANDINE_PEER_REDIS810` and `ALMANDINE_PEER_VALKEY` regenerates `data/commands.jsonl`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,7 +10,7 @@ use almandine_tests::facts::{self, Fact};
 use almandine_tests::process::{Server, Start, TestNode};
 use almandine_tests::resp::Protocol;
 
-/// Where our table says something else on purpose, and why.
+/// Intentional differences, with their reasons.
 const DEVIATIONS: &[(&str, &str)] = &[
     ("exec", "takes conditions, as Valkey 9.2"),
     ("move", "takes REPLACE, as Valkey 9.2"),
@@ -19,7 +19,7 @@ const DEVIATIONS: &[(&str, &str)] = &[
 
 const VALKEY_92: &str = "Valkey has it from 9.2 on, and the facts are those of 9.1";
 
-/// What only we have, and why.
+/// Commands that are not in the recording, with their reasons.
 const OUR_OWN: &[(&str, &str)] = &[
     ("acl|delrole", VALKEY_92),
     ("acl|digest", VALKEY_92),
@@ -49,8 +49,8 @@ const LACKING: &[(&str, &str)] = &[
 fn ours() -> Vec<Fact> {
     let node = TestNode::start();
     let mut facts = facts::ask(&mut node.client_with(Protocol::Resp3), "almandine");
-    // Redis has the commands of its modules in no category: there a user without @write may write by them. Here their categories
-    // follow from their flags, as those of all others.
+    // Redis gives module commands no ACL category, so a user without @write can write with them. Almandine derives
+    // their categories from their flags, as for any other command.
     let of_modules = facts.iter_mut().filter(|fact| fact.group == "module");
     of_modules.for_each(|fact| fact.acl.clear());
     facts
@@ -92,7 +92,6 @@ fn commands_are_described_as_by_redis_or_valkey() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// A command brings all its subcommands.
 #[test]
 fn commands_have_the_subcommands_of_redis_or_valkey() {
     let ours: BTreeSet<String> = ours().into_iter().map(|fact| fact.name).collect();
@@ -106,7 +105,7 @@ fn commands_have_the_subcommands_of_redis_or_valkey() {
     assert_eq!(missing, lacking);
 }
 
-/// COMMAND INFO tells of a subcommand alone what COMMAND tells of it below its command.
+/// COMMAND INFO for a single command or subcommand matches its entry in COMMAND.
 #[test]
 fn info_tells_the_same_of_each_command_alone() {
     let node = TestNode::start();

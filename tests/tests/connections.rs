@@ -1,12 +1,10 @@
-//! When a connection ends without being asked, and what a client may count on until then: idle clients, limits of buffers
-//! and of connections, keepalive, replies in order.
+//! Connection lifetime and guarantees: idle timeout, buffer and connection limits, keepalive and reply order.
 
 use std::time::{Duration, Instant};
 
 use almandine_tests::process::{self, Running, TestNode};
 use almandine_tests::resp::{Client, ClientError, Value};
 
-/// How long a condition may take to come true.
 const PATIENCE: Duration = Duration::from_secs(20);
 const MEGABYTE: usize = 1 << 20;
 /// The unit of times in /proc.
@@ -36,7 +34,7 @@ fn id_of(client: &mut Client) -> i64 {
     }
 }
 
-/// The line of CLIENT LIST; empty when the connection is over.
+/// Returns a client's CLIENT LIST line, or an empty string if it has disconnected.
 fn line_of(control: &mut Client, id: i64) -> String {
     call(control, &format!("CLIENT LIST ID {id}"))
         .text()
@@ -50,7 +48,7 @@ fn field(line: &str, name: &str) -> u64 {
         .unwrap_or_else(|| panic!("no {name} in {line:?}"))
 }
 
-/// Asks for `megabytes` of replies and reads none.
+/// Requests `megabytes` of replies without reading them.
 fn leave_unread(client: &mut Client, megabytes: usize) {
     client
         .send_raw("GET megabyte\r\n".repeat(megabytes).as_bytes())
@@ -68,7 +66,7 @@ fn assert_alive(client: &mut Client) {
     assert_eq!(call(client, "PING"), Value::Simple(b"PONG".to_vec()));
 }
 
-/// Everything that still comes is read; then the connection must be over.
+/// Drains pending replies and asserts that the server has closed the connection.
 #[track_caller]
 fn assert_closed(client: &mut Client) {
     match client.until_closed() {
@@ -117,7 +115,7 @@ fn connections_beyond_maxclients_are_refused_until_another_ends() {
         let info = call(&mut control, "INFO clients").text();
         info.is_some_and(|info| info.contains("\r\nconnected_clients:1\r\n"))
     });
-    // All at once: those that no thread has taken over yet count too.
+    // Connect all at once: connections not yet handed to a worker count too.
     let mut others: Vec<Client> = (0..20).map(|_| node.client()).collect();
     let is_admitted = |client: &mut Client| match client.line("PING") {
         Ok(Value::Simple(_)) => true,
@@ -126,7 +124,7 @@ fn connections_beyond_maxclients_are_refused_until_another_ends() {
             assert_closed(client);
             false
         }
-        // A request that meets a closed socket takes the reason with it.
+        // Writing to a closed socket causes a reset, which discards the error reply.
         Err(ClientError::Closed) => false,
         other => panic!("{other:?}"),
     };
@@ -175,7 +173,7 @@ fn more_unread_replies_than_the_hard_limit_end_a_connection() {
         });
     }
     assert_closed(&mut later);
-    // What is read in time may be as long as it likes.
+    // The limit applies to pending output, not to the total.
     let mut reader = node.client();
     for _ in 0..64 {
         let value = call(&mut reader, "GET megabyte");
@@ -275,7 +273,7 @@ fn the_system_asks_silent_peers_whether_they_live() {
     });
 }
 
-/// A new connection sends its whole handshake at once and takes the answers in order, errors too.
+/// A client pipelines its entire handshake and gets the replies in order, including errors.
 #[test]
 fn a_handshake_in_one_write_is_answered_in_order() {
     let node = TestNode::start();
@@ -317,7 +315,7 @@ fn a_handshake_in_one_write_is_answered_in_order() {
         ),
     ];
     for (requests, expected) in handshakes {
-        // Several connections: they are carried by different threads.
+        // Use several connections so that different threads serve them.
         for _ in 0..4 {
             let mut client = node.client();
             client
@@ -333,7 +331,7 @@ fn a_handshake_in_one_write_is_answered_in_order() {
     }
 }
 
-/// The replies to writes are held back until the file has them, also when the client has said that it leaves.
+/// Replies that wait for the AOF are still delivered when the same pipeline closes the connection.
 #[test]
 fn who_leaves_after_a_write_hears_of_it_first() {
     let node = TestNode::start_with(&["--appendonly", "yes", "--appendfsync", "always"]);
@@ -366,17 +364,17 @@ fn limit(control: &mut Client, classes: &str) {
     assert_eq!(set.expect("CONFIG SET is answered"), Value::ok());
 }
 
-/// What the kernel does next with a connection of its own accord.
+/// The pending kernel timer of a TCP socket.
 #[derive(Debug, PartialEq)]
 enum Timer {
     None,
-    /// Probes the peer, in so many seconds.
+    /// Seconds until the next keepalive probe.
     Keepalive(u64),
-    /// Sends again what was not acknowledged, for example.
+    /// Any other timer, such as retransmission.
     Other,
 }
 
-/// The timer of the node's end.
+/// Returns the timer of the server side of a connection.
 fn timer(node: &Running, client: &Client) -> Timer {
     let hex = |port: u16| format!("0100007F:{port:04X}");
     let local = hex(node.address().port());
@@ -398,7 +396,7 @@ fn timer(node: &Running, client: &Client) -> Timer {
     }
 }
 
-/// The requests of one pipeline arrive in one buffer: a watch counts for those behind it already.
+/// WATCH applies to later requests of the same batch.
 #[test]
 fn a_watch_sees_what_the_rest_of_its_pipeline_changes() {
     let node = TestNode::start();

@@ -1,7 +1,7 @@
-//! Every conversation, in RESP2 and RESP3, with our node and with redis-server.
+//! Runs every transcript test in RESP2 and RESP3, against Almandine and the reference servers.
 //!
-//! `CONVERSATIONS=list/lpush` plays only files whose path contains that; `UPDATE_EXPECT=1` writes our node's answers into
-//! the files first.
+//! `CONVERSATIONS=list/lpush` runs only files whose path contains that text. `UPDATE_EXPECT=1` first writes Almandine's
+//! replies into the files.
 
 use std::path::{Path, PathBuf};
 
@@ -35,7 +35,7 @@ fn play_all(server: Server, protocol: Protocol) {
     eprintln!("{report} ({}, {protocol:?})", stage.identity());
 }
 
-/// Our node: after the expectations are rewritten if that is wished.
+/// Runs the transcripts against Almandine, after rewriting them if `UPDATE_EXPECT` is set.
 fn play_with_our_node(protocol: Protocol) {
     static REWRITTEN: std::sync::Once = std::sync::Once::new();
     REWRITTEN.call_once(|| {
@@ -59,7 +59,7 @@ fn our_node_converses_in_resp3() {
     play_with_our_node(Protocol::Resp3);
 }
 
-/// The conversations are right: the server that they describe holds them too.
+/// Validates the transcripts themselves against Redis.
 #[test]
 fn redis_server_converses_the_same() {
     let Some(redis) = Server::redis_if_installed() else {
@@ -70,7 +70,7 @@ fn redis_server_converses_the_same() {
     }
 }
 
-/// The newest servers, where their binaries are known.
+/// Runs against the newer Redis and Valkey binaries that are available.
 #[test]
 fn newer_peers_converse_the_same() {
     for server in Server::newer_peers() {
@@ -80,7 +80,7 @@ fn newer_peers_converse_the_same() {
     }
 }
 
-/// The list may only become shorter.
+/// The list of exceptions may only shrink.
 #[test]
 fn every_command_has_a_conversation() {
     let missing: Vec<String> = table::all()
@@ -116,7 +116,7 @@ fn has_conversation(command: &Command, name: &str) -> bool {
 
 fn path(command: &Command, name: &str) -> String {
     let folder = match command.group {
-        // What is a module in Redis.
+        // Redis implements vector sets as a module.
         Group::Module => "vector",
         group => group.name(),
     };

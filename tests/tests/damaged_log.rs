@@ -1,5 +1,5 @@
-//! Append-only files with holes, garbage and torn ends: nothing but a command that was not written to its end is ever cut, and
-//! whoever must do something is told what.
+//! AOFs with holes, garbage and torn tails. Only a torn tail is truncated; any other damage stops the start with repair
+//! instructions.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use almandine_tests::resp::{Value, encode_request};
 
 const LAST: &str = "appendonly.aof.2.incr.aof";
 
-/// `SET k<n> v` for all of them.
+/// Encodes `SET k<n> v` for each number.
 fn sets(numbers: std::ops::Range<usize>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for number in numbers {
@@ -18,7 +18,7 @@ fn sets(numbers: std::ops::Range<usize>) -> Vec<u8> {
     bytes
 }
 
-/// A directory with 100 keys in each of two increments, as `change` leaves them.
+/// Creates two incremental AOFs with 100 keys each, modified by `change`.
 fn directory(change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) -> Directory {
     let dir = Directory::new();
     let (mut first, mut last) = (sets(0..100), sets(100..200));
@@ -59,7 +59,7 @@ fn all_files(dir: &Directory) -> Vec<(PathBuf, Vec<u8>)> {
     files
 }
 
-/// The node does not start, says where and what to do, and changes nothing.
+/// Asserts that the node refuses to start, logs the offset and the remedy, and changes no file.
 #[track_caller]
 fn is_refused(name: &str, offset: usize, change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
     let dir = directory(change);
@@ -80,7 +80,7 @@ fn is_refused(name: &str, offset: usize, change: impl FnOnce(&mut Vec<u8>, &mut 
     assert!(before == all_files(&dir), "a file was changed");
 }
 
-/// The node starts with so many keys, and has cut so many bytes.
+/// Asserts that the node starts with `keys` keys after truncating `bytes` bytes.
 #[track_caller]
 fn is_cut(keys: i64, bytes: usize, change: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
     let dir = directory(change);
@@ -99,7 +99,7 @@ fn a_hole_before_good_commands_stops_the_start() {
     is_refused(LAST, hole, |_, last| {
         last.splice(hole..hole, vec![0; 4096]);
     });
-    // It swallows the end of one command and the beginning of another.
+    // This hole starts and ends in the middle of commands.
     is_refused(LAST, hole, |_, last| last[hole + 9..hole + 100].fill(0));
 }
 
@@ -116,7 +116,7 @@ fn garbage_before_good_commands_stops_the_start() {
 fn a_length_beyond_the_end_does_not_swallow_good_commands() {
     let start = sets(100..110).len();
     is_refused(LAST, start, |_, last| {
-        // `*3\r\n$3\r\n...`: the command is 900,003 bytes long all of a sudden.
+        // Changes the first bulk length from 3 to 900,003.
         last.splice(start + 5..start + 6, *b"900003");
     });
 }

@@ -1,7 +1,7 @@
-//! Random commands for our node and for every peer at hand: no difference but the listed ones.
+//! Sends random commands to Almandine and to each available reference server. Only the listed differences are allowed.
 //!
-//! A failure prints the seed and the few commands that show the difference. Repeat it with
-//! `cargo run -p almandine-tests -- differential --seed N --commands M [--peer PATH]`.
+//! A failure prints the seed and a minimal command sequence. Reproduce it with `cargo run -p almandine-tests --
+//! differential --seed N --commands M [--peer PATH]`.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,13 +9,12 @@ use almandine_tests::differential::{CHAPTER, Place, Plan, access, forbidden, run
 use almandine_tests::process::Server;
 
 const COMMANDS: usize = 200_000;
-/// About what random users may do.
+/// Number of ACL decisions to compare for random users.
 const DECISIONS: usize = 50_000;
-/// Of a user who may not touch all keys.
+/// Number of requests sent by a user with restricted key access.
 const FORBIDDEN: usize = 100_000;
 
-/// Chapters that are played each time: those that once showed a difference which dice would not soon show again, and a
-/// few from the beginning, so that one run resembles the last.
+/// Seeds that always run: regression seeds for rare differences, and a few low ones to keep runs comparable.
 const FIXED: &[u64] = &[1, 2, 3, 1_798_201_516];
 
 /// A fresh seed each time, or the one that `DIFFERENTIAL_SEED` names.
@@ -52,7 +51,7 @@ fn compare(place: Place, seed: u64, commands: usize, peer: &Server) {
     eprintln!("{report}");
 }
 
-/// Users with random rules may and may not do the same.
+/// Random ACL rules give the same decisions on both servers.
 #[test]
 fn our_node_allows_what_peers_allow() {
     for peer in Server::peers() {
@@ -67,7 +66,7 @@ fn our_node_allows_what_peers_allow() {
         let decisions = access::compare(&plan, peer);
         let decisions = decisions.unwrap_or_else(|error| panic!("{error}"));
         assert!(decisions.differences.is_empty(), "seed {seed}: {decisions}");
-        // Neither is everything refused nor everything allowed.
+        // Both outcomes must be common for the comparison to be meaningful.
         let quarter = decisions.count / 4;
         assert!(
             (quarter..decisions.count - quarter).contains(&decisions.refused),
@@ -77,7 +76,7 @@ fn our_node_allows_what_peers_allow() {
     }
 }
 
-/// Whatever a request looks like, by every way: keys that its user may not read or write stay what they are, and unknown.
+/// No request may reveal or modify a key that its user has no permission for.
 #[test]
 fn forbidden_keys_are_neither_told_nor_changed() {
     for seed in [1, fresh_seed()] {
@@ -95,8 +94,8 @@ fn our_node_answers_as_redis_server_does() {
     }
 }
 
-/// Whoever talks to the primary of a replication group sees what a server shows that stands alone: one of others, and ours, with which
-/// every command is played and no difference is tolerated.
+/// Compares a group primary with standalone Redis, and with standalone Almandine, where every command runs and no
+/// difference is allowed.
 #[test]
 fn the_primary_of_a_group_answers_as_a_server_that_stands_alone() {
     let redis = Server::redis_if_installed();
@@ -105,7 +104,7 @@ fn the_primary_of_a_group_answers_as_a_server_that_stands_alone() {
     }
 }
 
-/// The newest servers, where their binaries are known.
+/// Runs against the newer Redis and Valkey binaries that are available.
 #[test]
 fn our_node_answers_as_newer_peers_do() {
     for peer in Server::newer_peers() {

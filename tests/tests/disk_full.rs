@@ -1,5 +1,5 @@
-//! A full disk: writes are refused as Redis refuses them, reads go on, nothing acknowledged is lost, and all is well again
-//! when there is room.
+//! Full disk: writes are refused as in Redis, reads continue, no acknowledged write is lost, and the node recovers once
+//! space is freed.
 
 use std::fs;
 use std::path::PathBuf;
@@ -33,11 +33,11 @@ fn push(client: &mut Client, number: u64) -> Result<Value, String> {
         .map_err(|error| error.to_string())
 }
 
-/// What a client is told whose write was executed and is not on the disk.
+/// The reply to a write that was executed but could not be appended to the AOF.
 const UNCERTAIN: &[u8] =
     b"UNCERTAIN The disk has no room for this: what was written is in memory, and may be kept or lost.";
 
-/// Pushes 0, 1, 2, ... until the node has no room for the effects: how many were acknowledged.
+/// Pushes 0, 1, 2, ... until the disk is full. Returns the number of acknowledged writes.
 fn fill(node: &Running) -> u64 {
     let mut client = node.client();
     for number in 0.. {
@@ -70,7 +70,7 @@ fn is_refused(client: &mut Client, reason: &str) {
     }
 }
 
-/// What the list holds: all that was acknowledged, and at most one that was under way.
+/// Asserts that the list has every acknowledged element and at most one more. Returns its length.
 #[track_caller]
 fn holds(client: &mut Client, acknowledged: u64) -> u64 {
     let reply = client
@@ -90,7 +90,7 @@ fn holds(client: &mut Client, acknowledged: u64) -> u64 {
     count
 }
 
-/// `make_room` ends the trouble.
+/// Fills the disk, checks the refusals, then calls `free_space` and checks the recovery.
 fn plays(
     dir: &Directory,
     policy: &str,
@@ -144,7 +144,7 @@ fn a_limit_of_size_is_lived_through() {
     }
 }
 
-/// What INFO says about files says all of `texts`, sooner or later.
+/// Waits until INFO persistence contains all of `texts`.
 #[track_caller]
 fn becomes(client: &mut Client, texts: &[&str]) {
     let is_so = wait_until(PATIENCE, || {
@@ -155,7 +155,7 @@ fn becomes(client: &mut Client, texts: &[&str]) {
     assert!(is_so, "INFO does not say {texts:?}");
 }
 
-/// More than there is room for.
+/// Writes twice as much data as fits on the disk. Returns the number of elements.
 fn fill_memory(client: &mut Client) -> u64 {
     let count = 2 * ROOM / 1000;
     for number in 0..count {
@@ -243,8 +243,8 @@ fn a_base_for_which_there_is_no_room_costs_nothing_but_the_rewrite() {
     assert_eq!(holds(&mut node.client(), count + 2), count + 2);
 }
 
-/// Writes until it is refused. Returns the acknowledged writes, the longest time that an answer took, and whether the last
-/// write may be there.
+/// Writes until refused. Returns the number of acknowledged writes, the maximum latency, and whether the last write is
+/// uncertain.
 fn write_until_refused(node: &Running, name: usize) -> (u64, Duration, bool) {
     let (mut client, mut longest) = (node.client(), Duration::ZERO);
     let (key, element) = (format!("list{name}"), "x".repeat(500));
@@ -284,7 +284,7 @@ fn everybody_hears_an_answer_within_a_second_however_many_write() {
         });
         let longest = written.iter().map(|(_, longest, _)| *longest).max();
         assert!(longest < Some(Duration::from_secs(1)), "{longest:?}");
-        // A key whose time is up is removed, which the disk has no room for either; no reader waits for that.
+        // Deleting an expired key cannot be appended to the AOF either, but must not block readers.
         reader.timeout(Duration::from_secs(1));
         for number in 0..100 {
             let get = ["GET", &format!("short{number}")];
@@ -336,7 +336,7 @@ struct Mounted(PathBuf);
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        // Nobody can do anything about it.
+        // Best-effort cleanup.
         let _ = sys::unmount(&self.0);
     }
 }

@@ -1,4 +1,5 @@
-//! The pages of the manual: some parts are made from the code (`UPDATE_EXPECT=1` writes them), and all links lead somewhere.
+//! Checks that the generated sections of the docs are current (`UPDATE_EXPECT=1` rewrites them) and that all links
+//! resolve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -59,7 +60,7 @@ fn read(page: &Path) -> String {
     fs::read_to_string(page).unwrap_or_else(|error| panic!("{}: {error}", page.display()))
 }
 
-/// All pages that people read.
+/// Returns the paths of all documentation pages.
 fn pages() -> Vec<PathBuf> {
     let docs = fs::read_dir(root().join("docs")).expect("the folder of the manual");
     let docs = docs.map(|entry| entry.expect("an entry").path());
@@ -67,7 +68,7 @@ fn pages() -> Vec<PathBuf> {
     docs.chain(others.map(|page| root().join(page))).collect()
 }
 
-/// The lines that are no examples.
+/// Returns the lines outside code blocks.
 fn prose(text: &str) -> impl Iterator<Item = &str> {
     let mut is_example = false;
     text.lines().filter(move |line| {
@@ -77,14 +78,14 @@ fn prose(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The targets of the links, but for those that lead out of the repository.
+/// Returns the targets of all relative links.
 fn links(text: &str) -> impl Iterator<Item = String> {
     let targets = prose(text).flat_map(|line| line.split("](").skip(1));
     let targets = targets.filter_map(|rest| Some(rest.split_once(')')?.0.to_owned()));
     targets.filter(|target| !target.contains("://"))
 }
 
-/// What the headings are called in links.
+/// Returns the anchor of each heading.
 fn anchors(text: &str) -> Vec<String> {
     let headings = prose(text).filter(|line| line.starts_with('#'));
     let anchor = |heading: &str| {
@@ -97,7 +98,7 @@ fn anchors(text: &str) -> Vec<String> {
     headings.map(anchor).collect()
 }
 
-/// Compares what stands in `page` between the markers of `name` with `text`, or writes it.
+/// Compares the section of `page` between the `name` markers with `text`, or rewrites it if `UPDATE_EXPECT` is set.
 fn section_is(page: &str, name: &str, text: &str) {
     let path = root().join(page);
     let whole = read(&path);
@@ -122,7 +123,7 @@ fn section_is(page: &str, name: &str, text: &str) {
     );
 }
 
-/// By group: what we have, and what Redis or Valkey have and we have not.
+/// Renders the table of supported and missing commands by group.
 fn commands() -> String {
     let ours: Vec<String> = table::index()
         .ids()
@@ -134,7 +135,7 @@ fn commands() -> String {
         have.insert(command.name.to_owned());
     }
     for fact in facts::read() {
-        // A command that is missing as a whole is one name, not one for each subcommand.
+        // List a missing container command once, not once per subcommand.
         let is_told =
             fact.name != fact.command() && !ours.iter().any(|name| name == fact.command());
         if !is_told && !ours.contains(&fact.name) {
@@ -220,7 +221,7 @@ fn names(param: &Param) -> String {
     names.join(", ")
 }
 
-/// One line for each reason, in the order of the table.
+/// Appends one line of parameters per reason, in table order.
 fn by_reason(text: &mut String, reason: impl Fn(Effect) -> Option<&'static str>) {
     let mut reasons: Vec<(&str, Vec<String>)> = Vec::new();
     for param in TABLE {

@@ -1,4 +1,4 @@
-//! Some failovers under load; `cargo run -p almandine-tests -- failovers` plays as many as wanted.
+//! A few failovers under load. `cargo run -p almandine-tests -- failovers` runs any number.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -100,7 +100,7 @@ fn a_planned_failover_of_durable_nodes_loses_nothing() {
     play_with(AckMode::Durable, Story::Planned, 1, 3);
 }
 
-/// The same nodes, seen by clients as one server.
+/// Runs a scenario on a replication group.
 #[track_caller]
 fn play_group(ack_mode: AckMode, story: Story, times: usize) {
     play_as(Formation::Group, ack_mode, story, 1, times);
@@ -139,7 +139,7 @@ fn a_primary_of_a_group_that_stood_still_follows_the_one_that_has_taken_its_plac
     play_group(AckMode::Durable, Story::Frozen, 2);
 }
 
-/// Both modes; what is to be disturbed must be disturbed at least once.
+/// Runs a scenario in both ack modes. A fault aimed at a resync, snapshot or rewrite must hit it at least once.
 #[track_caller]
 fn play_both(story: Story, times: usize) -> losses::Losses {
     let losses = losses::play(&[story], times, seed(), 4, |line| eprintln!("{line}"));

@@ -1,4 +1,4 @@
-//! Snapshots and append-only files: what a node writes, it and the servers of others load; what others write, it loads.
+//! RDB and AOF persistence, including file compatibility with Redis and Valkey in both directions.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -32,7 +32,7 @@ fn until(client: &mut Client, name: &str, value: &str) {
     assert!(is_so, "{name} is {} and not {value}", field(client, name));
 }
 
-/// A server that may still be reading.
+/// Returns a client once the server has finished loading.
 fn loaded(running: &Running) -> Client {
     let mut client = running.client();
     until(&mut client, "loading", "0");
@@ -49,7 +49,7 @@ fn assert_holds(client: &mut Client, expected: &Contents, whose: &str) {
     );
 }
 
-/// Ends a server in order; it may save first.
+/// Sends a SHUTDOWN command and waits for the process to exit.
 fn end(running: &mut Running, how: &str) {
     let mut client = running.client();
     let words: Vec<&str> = how.split(' ').collect();
@@ -169,7 +169,7 @@ fn a_snapshot_taken_under_load_is_one_moment() {
     }
 }
 
-/// The snapshot of `dir` in a directory of its own.
+/// Copies the snapshot in `dir` to a new directory.
 fn copy_of(dir: &Directory) -> Directory {
     let copy = Directory::new();
     fs::copy(dir.path("dump.rdb"), copy.path("dump.rdb")).expect("a snapshot");
@@ -203,7 +203,7 @@ fn what_was_acknowledged_survives_a_kill_during_a_rewrite() {
         ok(&mut client, "DEBUG POPULATE 20000");
         for n in 0..400 + 157 * life {
             if n % 100 == 50 {
-                // One may still be under way.
+                // Fails if the previous rewrite is still running.
                 client.line("BGREWRITEAOF").expect("an answer");
             }
             let Value::Integer(length) = ok(&mut client, "RPUSH list x") else {
@@ -298,7 +298,7 @@ fn writes_are_refused_while_snapshots_fail() {
     node.announce("rror");
     let mut client = node.client();
     ok(&mut client, "SET a 1");
-    // Nothing can take the place of a directory.
+    // A file cannot be renamed over a directory.
     fs::create_dir(dir.path("dump.rdb")).expect("a directory");
     let refusal = |client: &mut Client, line: &str| match client.line(line) {
         Ok(Value::Error(text)) => String::from_utf8_lossy(&text).into_owned(),
@@ -418,13 +418,13 @@ fn an_append_only_file_begins_with_the_snapshot_that_is_there() {
     let mut client = loaded(&node);
     assert_holds(&mut client, &expected, "from the snapshot");
     ok(&mut client, "SELECT 0");
-    // The one that was there is gone in the file too.
+    // The expired key must be absent when the AOF is replayed, too.
     ok(&mut client, "SETNX short new");
     ok(&mut client, "RPUSH added later");
     node.kill();
     drop(node);
     assert!(fs::read(dir.path("dump.rdb")).expect("it stays") == snapshot);
-    // It does not count any more.
+    // From now on the snapshot is ignored.
     fs::write(dir.path("dump.rdb"), "nothing").expect("written");
     let mut servers = vec![Start::new(Server::Almandine)];
     servers.extend(Server::redis_if_installed().map(Start::new));
@@ -456,7 +456,7 @@ fn debug_reload_takes_everything_through_a_file() {
     assert_holds(&mut client, &samples(), "what was saved before");
 }
 
-/// It is freed beside the shard: others are served meanwhile.
+/// The keys are freed in the background, so other clients are served meanwhile.
 #[test]
 fn a_synchronous_flush_is_answered_in_its_place_when_all_is_free() {
     const KEYS: u64 = 200_000;
@@ -477,7 +477,7 @@ fn a_synchronous_flush_is_answered_in_its_place_when_all_is_free() {
     let number = |name| info_field(&info, name).and_then(|value| value.parse::<u64>().ok());
     assert_eq!(number("lazyfree_pending_objects"), Some(0));
     assert_eq!(number("lazyfreed_objects"), Some(KEYS));
-    // Nothing waits in a transaction.
+    // Inside a transaction the flush does not block.
     for line in ["MULTI", "FLUSHALL SYNC", "SET b 1"] {
         ok(&mut client, line);
     }
@@ -496,8 +496,8 @@ fn a_synchronous_flush_is_answered_in_its_place_when_all_is_free() {
 
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
 
-/// The file of a replica is the stream of its primary, with what only newer servers say; where that cannot be carried out the
-/// node does not start.
+/// A replica's AOF is its primary's replication stream, which may use newer commands. If one cannot be applied, the
+/// node refuses to start.
 #[test]
 fn the_stream_of_a_newer_primary_is_loaded_or_refused() {
     let requests: &[&[&str]] = &[
@@ -533,7 +533,7 @@ fn the_stream_of_a_newer_primary_is_loaded_or_refused() {
     assert!(log.contains(refused), "{log}");
 }
 
-/// What others write meanwhile is read as well, and nothing is in the file twice afterwards.
+/// DEBUG LOADAOF neither loses nor duplicates concurrent writes.
 #[test]
 fn the_append_only_file_is_loaded_while_the_node_runs() {
     let mut node = TestNode::start_with(&["--appendonly", "yes"]);

@@ -1,5 +1,5 @@
-//! Files of other servers: each value is the same after loading, or the node does not start, names the key, and leaves every
-//! file as it was. And files that are damaged while the node runs, which is told to read them again.
+//! Files written by Redis and Valkey: either every value loads unchanged, or the node refuses to start, names the key
+//! and changes no file. Also covers reloading files that were damaged at runtime.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,16 +15,16 @@ use almandine_tests::resp::{Client, info_field};
 
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Where the data stand, and what the servers are told for that.
+/// How the dataset is persisted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// `dump.rdb`
     Snapshot,
-    /// The append-only file as it has grown.
+    /// An AOF that has not been rewritten.
     Commands,
-    /// Written anew, as a snapshot.
+    /// A rewritten AOF with an RDB base.
     Base,
-    /// Written anew, as commands.
+    /// A rewritten AOF with a base of commands.
     BaseOfCommands,
 }
 
@@ -42,7 +42,7 @@ impl Form {
         ["--appendonly", has_log, "--aof-use-rdb-preamble", preamble]
     }
 
-    /// Has the server write everything in this form.
+    /// Makes the server persist its dataset in this format.
     #[track_caller]
     fn write(self, client: &mut Client) {
         match self {
@@ -73,7 +73,7 @@ fn start(peer: &Server, dir: &Directory, form: Form) -> Running {
     start.run().unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// It may write what it has yet to write, but no snapshot.
+/// Shuts down cleanly, flushing the AOF but saving no snapshot.
 fn end(mut running: Running) {
     let sent = running.client().send(&["SHUTDOWN", "NOSAVE"]);
     sent.expect("a connection");
@@ -90,7 +90,7 @@ fn what_we_have_a_place_for_is_loaded_value_by_value() {
             fill(&mut client, &samples());
             fill_newer(&mut client, &identity);
             if form == Form::BaseOfCommands {
-                // Redis fails to write them so.
+                // Redis cannot rewrite vector sets as commands.
                 let names = vector_sets(&identity).into_keys();
                 names.for_each(|(_, name)| {
                     call(&mut client, &format!("DEL {}", name.escape_ascii()))
@@ -110,7 +110,7 @@ fn what_we_have_a_place_for_is_loaded_value_by_value() {
     }
 }
 
-/// Hashes some of whose fields have times to live: a packed one and a large one.
+/// Names and sizes of two hashes with field TTLs: one packed, one large.
 const TIMED: [(&str, usize); 2] = [("small", 5), ("large", 600)];
 
 fn fill_timed(client: &mut Client) {
@@ -126,7 +126,7 @@ fn fill_timed(client: &mut Client) {
     }
 }
 
-/// The fields of these hashes with their values and times.
+/// Returns each field of those hashes with its value and expiry time.
 fn held_timed(client: &mut Client) -> Vec<(String, String, i64)> {
     let mut all = Vec::new();
     for (key, count) in TIMED {
@@ -177,7 +177,7 @@ fn times_of_fields_come_from_others_and_go_back() {
     }
 }
 
-/// The command that makes a server hold what we have no place for, under the key `foreign`, if it can.
+/// Returns a command that stores a value Almandine does not support under the key `foreign`, if the server has one.
 fn foreign(identity: &Identity) -> Option<String> {
     let has_vector_sets = identity.family == "redis" && identity.version >= (8, 0);
     has_vector_sets.then(|| foreign_vector_set("foreign"))
@@ -195,7 +195,7 @@ fn what_we_have_no_place_for_is_named_and_every_file_stays_as_it_was() {
         };
         for form in FORMS {
             if form == Form::BaseOfCommands {
-                // Redis fails to write them so.
+                // Redis cannot rewrite vector sets as commands.
                 continue;
             }
             let (dir, case) = (Directory::new(), format!("{identity}, {form:?}"));

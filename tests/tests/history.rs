@@ -6,7 +6,7 @@ use almandine_cluster::topology::AckMode;
 use almandine_tests::failovers::Formation;
 use almandine_tests::failovers::history::{self, Action, Checker, Plan, Report};
 
-/// `None` if the checker is not installed.
+/// Records and checks a history. Returns `None` if the checker is not installed.
 fn run(formation: Formation, ack_mode: AckMode, actions: Vec<Action>) -> Option<Report> {
     let checker = Checker::if_installed()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH);

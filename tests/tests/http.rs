@@ -1,4 +1,4 @@
-//! HTTP on `--http-port`: what load balancers, Prometheus and browsers are told, and what becomes of bad requests.
+//! The `--http-port` server: health probes, Prometheus metrics, the status page and bad requests.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -11,10 +11,10 @@ use almandine_tests::exposition::Exposition;
 use almandine_tests::process::{Browser, TestNode, wait_until};
 use almandine_tests::resp::Value;
 
-/// A busy machine may need long.
+/// Generous enough for a busy host.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What redis_exporter's dashboards 763, 11835 and 14091 ask for.
+/// Metrics used by the redis_exporter dashboards 763, 11835 and 14091.
 const DASHBOARDS: &[&str] = &[
     "redis_up",
     "redis_uptime_in_seconds",
@@ -36,7 +36,6 @@ const DASHBOARDS: &[&str] = &[
     "redis_evicted_keys_total",
 ];
 
-/// A status, the head, the text.
 #[derive(Debug)]
 struct Reply {
     status: u16,
@@ -44,7 +43,7 @@ struct Reply {
     body: String,
 }
 
-/// A node, and where it answers HTTP.
+/// A node and its HTTP address.
 struct Asked {
     node: TestNode,
     http: SocketAddr,
@@ -77,7 +76,7 @@ fn at(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-/// Asks for a path, with more lines in the head.
+/// Sends a GET request with additional header lines.
 #[track_caller]
 fn get(http: SocketAddr, path: &str, more: &str) -> Reply {
     let head = format!("GET {path} HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n{more}\r\n");
@@ -89,7 +88,7 @@ fn send(http: SocketAddr, request: &[u8]) -> Reply {
     try_send(http, request).unwrap_or_else(|| panic!("no answer"))
 }
 
-/// None = the connection has ended without an answer.
+/// Returns `None` if the connection closes without a response.
 fn try_send(http: SocketAddr, request: &[u8]) -> Option<Reply> {
     let text = exchange(http, request, |text| {
         let (head, body) = text.split_once("\r\n\r\n")?;
@@ -104,12 +103,12 @@ fn try_send(http: SocketAddr, request: &[u8]) -> Option<Reply> {
     })
 }
 
-/// Sends bytes, and reads until `is_whole` or the end of the connection.
+/// Sends `request` and reads until `is_complete` or EOF.
 fn exchange(http: SocketAddr, request: &[u8], is_whole: impl Fn(&str) -> Option<bool>) -> String {
     let mut stream = TcpStream::connect(http).expect("a connection");
     let patience = stream.set_read_timeout(Some(PATIENCE));
     patience.expect("a time limit");
-    // Who refuses a long request may do so before all of it was sent.
+    // The server may reject an oversized request before all of it is sent.
     let _ = stream.write_all(request);
     let (mut text, mut piece) = (Vec::new(), [0; 4096]);
     while let Ok(count) = stream.read(&mut piece)
@@ -141,7 +140,7 @@ fn load_balancers_hear_who_leads_and_who_follows() {
     assert_eq!(no.status, 503);
     assert_eq!(no.body, format!("this is a replica of 127.0.0.1:{port}\n"));
     for method in ["HEAD", "OPTIONS"] {
-        // As HAProxy asks that is told nothing more.
+        // The form of HAProxy's default health check.
         let reply = send(
             other.http,
             format!("{method} /primary HTTP/1.0\r\n\r\n").as_bytes(),
@@ -185,7 +184,7 @@ fn prometheus_finds_every_name_of_the_dashboards_in_a_text_without_a_flaw() {
     let open = Exposition::read_open(&reply.body).unwrap_or_else(|error| panic!("{error}"));
     let missing = DASHBOARDS.iter().filter(|name| !open.has(name));
     assert_eq!(missing.collect::<Vec<_>>(), [&""; 0]);
-    // What a user has written becomes a label.
+    // User input ends up in a label and must be escaped.
     one.call(r#"REPLICAOF a"b\c{},= 1"#);
     let replica = one.get("/metrics").body;
     let replica = Exposition::read(&replica).unwrap_or_else(|error| panic!("{error}"));
@@ -204,7 +203,7 @@ fn whoever_asks_is_answered_while_a_command_takes_long() {
         let metrics = Exposition::read(&asked.get("/metrics").body).expect("a good text");
         metrics.series["almandine_report_age_seconds"]
     };
-    // What only the busy thread knows gets old, and is told all the same.
+    // Metrics from the busy thread go stale but are still served.
     assert!(wait_until(PATIENCE, || age() > 1.5));
     for path in ["/healthz", "/readyz", "/primary", "/status.json", "/"] {
         assert_eq!(asked.get(path).status, 200, "{path}");
@@ -283,7 +282,7 @@ fn bad_requests_are_refused_and_nobody_else_notices() {
     let (status, took) = slow.join().expect("an answer");
     assert_eq!(status, 408);
     assert!(took < PATIENCE, "{took:?}");
-    // More connections than there is room for, all of them with half a request: who asks is heard at once.
+    // Exceed the connection limit with incomplete requests. Complete requests must still be served promptly.
     let crowd: Vec<TcpStream> = (0..300)
         .map(|_| {
             let mut stream = TcpStream::connect(http).expect("a connection");
@@ -299,7 +298,6 @@ fn bad_requests_are_refused_and_nobody_else_notices() {
     assert_eq!(asked.call("PING"), Value::Simple(b"PONG".to_vec()));
 }
 
-/// Several requests of one connection, sent at once.
 #[test]
 fn a_connection_carries_one_request_after_the_other() {
     let asked = Asked::start(&[]);
@@ -323,7 +321,7 @@ fn the_keys_of_all_shards_are_counted() {
         let metrics = Exposition::read(&get(at(port), "/metrics", "").body).expect("a good text");
         metrics.series[r#"redis_db_keys{db="db0"}"#]
     };
-    // Soon after the first ones both shards have slots; whoever looks does not take them together again.
+    // Slots are distributed across both shards soon after the first writes, and scraping does not reclaim them.
     for (from, to) in [(0, 100), (100, 300)] {
         for n in from..to {
             let answer = client.line(&format!("SET k{n} v"));
@@ -333,7 +331,7 @@ fn the_keys_of_all_shards_are_counted() {
     }
 }
 
-/// A primary with two replicas, and where each answers HTTP.
+/// Starts a primary with two replicas. Returns the cluster and the HTTP ports.
 fn cluster() -> (Cluster, Vec<u16>) {
     let mut cluster = Plan::new().start(0);
     let mut ports = Vec::new();
@@ -342,7 +340,7 @@ fn cluster() -> (Cluster, Vec<u16>) {
         cluster.add(&["--http-port", &port.to_string()]);
         ports.push(port);
     }
-    // A node that has met nobody is of no use yet.
+    // A node that has not joined a cluster is not ready.
     assert_eq!(get(at(ports[0]), "/readyz", "").status, 503);
     cluster.order(0, "CLUSTER ADDSLOTSRANGE 0 16383");
     cluster.meet(1, 0);
@@ -375,7 +373,7 @@ fn the_page_follows_a_cluster_through_a_failover() {
     }
     browser.wait_until(&format!("{figure} === 'Keys\\n7'"));
 
-    // What users have written is text, whatever it looks like.
+    // User input is rendered as text, never as HTML.
     let mut client = cluster.client(1);
     client
         .line("CONFIG SET slowlog-log-slower-than 0")
@@ -409,7 +407,7 @@ fn the_page_follows_a_cluster_through_a_failover() {
     browser.wait_until("document.querySelector('#topology').innerText.includes('down')");
     assert_eq!(browser.complaints(), [""; 0]);
 
-    // The node itself goes, and comes back.
+    // Restart the node that serves the page.
     cluster.kill(1);
     browser.wait_until("document.body.dataset.link === 'lost'");
     cluster.restart(1).expect("the node starts again");

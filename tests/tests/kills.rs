@@ -1,10 +1,10 @@
-//! Some kills under load; `cargo run --release -p almandine-tests -- kills` plays hundreds.
+//! A few kills under load. `cargo run --release -p almandine-tests -- kills` runs hundreds.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use almandine_tests::kills::{Plan, run};
 
-/// One history and a bit for each of `always` and `everysec`.
+/// Enough kills to cover both `appendfsync always` and `everysec`.
 const TIMES: usize = 12;
 
 #[test]

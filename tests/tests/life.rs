@@ -1,4 +1,4 @@
-//! A node from its start to its end: what it logs, what ends it, with which exit code.
+//! Process lifecycle: startup and shutdown logs, signals and exit codes.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
@@ -10,7 +10,7 @@ use almandine_tests::process::{Server, Start, StartError, TestNode, wait_until};
 use almandine_tests::resp::{Client, ClientError, Value};
 use almandine_tests::sys;
 
-/// How long tools wait for the end after SIGTERM.
+/// How long supervisors wait for an exit after SIGTERM.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 fn signal(node: &TestNode, number: i32) {
@@ -65,7 +65,7 @@ fn the_log_says_who_runs_and_when_it_is_ready() {
     assert!(places.is_sorted(), "{log}");
 }
 
-/// Debian's unit has the kernel end a server that tries to set a priority or a limit.
+/// Under Debian's systemd unit, the kernel kills a server that tries to set a priority or a resource limit.
 #[test]
 fn a_service_makes_no_call_that_units_forbid() {
     let start = Start::new(Server::Almandine).args(["--appendonly", "yes"]);
@@ -114,7 +114,7 @@ fn a_stopped_process_ends_when_it_goes_on() {
     assert_eq!(end(&mut node).code(), Some(0));
 }
 
-/// A primary with a replica that has stopped, which it waits for before it saves and ends.
+/// Returns a primary that has received SIGTERM and is waiting for its frozen replica, and that replica.
 fn waits_for_its_replica() -> (TestNode, TestNode) {
     let mut node = TestNode::start_with(&["--save", "3600 1", "--shutdown-timeout", "60"]);
     let place = node.address();
@@ -157,7 +157,7 @@ fn a_slow_command_does_not_keep_the_node_alive() {
     let mut node = TestNode::start();
     let mut client = node.client();
     client.send(&["DEBUG", "SLEEP", "60"]).unwrap();
-    // The command has begun when the node answers nobody any more.
+    // The command is running once PING times out.
     let mut other = node.client();
     other.timeout(Duration::from_millis(200));
     let began = Instant::now();
@@ -176,7 +176,7 @@ fn shutdown_ends_the_node_without_an_answer() {
         ok(&mut other, "SET a 1");
         let requests = format!("SET b 1\r\n{words}\r\nSET c 1\r\n");
         client.send_raw(requests.as_bytes()).unwrap();
-        // The end may be faster than the answer to the first; what follows the order is not executed any more.
+        // The node may exit before it replies to the first SET. Commands after SHUTDOWN are not executed.
         let answers = client.until_closed().unwrap();
         assert!(
             answers.is_empty() || answers == [Value::ok()],

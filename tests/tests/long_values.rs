@@ -1,4 +1,4 @@
-//! Values so long that they are neither copied when they come nor when they are asked for.
+//! Values long enough to take the zero-copy paths for requests and replies.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use almandine_tests::resp::{Client, Value, encode_request};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const MEGABYTE: usize = 1 << 20;
-/// Around the length from which a value counts as long, and well above.
+/// Sizes around the zero-copy threshold, and well above it.
 const SIZES: [usize; 6] = [65_534, 65_536, 65_537, 100_000, MEGABYTE, 2 * MEGABYTE + 3];
 
 fn text(size: usize, salt: usize) -> Vec<u8> {
@@ -30,7 +30,7 @@ fn assert_holds(client: &mut Client, key: &[u8], expected: &[u8]) {
     );
 }
 
-/// On one thread, on several, and with an append-only file that makes replies wait.
+/// Starts nodes with one thread, with two threads, and with an AOF that delays replies.
 fn nodes() -> [TestNode; 3] {
     [
         &["--threads", "1"][..],
@@ -43,7 +43,7 @@ fn nodes() -> [TestNode; 3] {
 #[test]
 fn they_come_back_as_they_were_sent() {
     for node in nodes() {
-        // Several, so that some are served by another thread than the keys.
+        // Use several clients, so that some run on a different thread than the shard.
         let mut clients: Vec<Client> = (0..4).map(|_| node.client()).collect();
         for (salt, size) in SIZES.into_iter().enumerate() {
             for client in &mut clients {
@@ -83,11 +83,11 @@ fn they_come_back_as_they_were_sent() {
     }
 }
 
-/// After a long argument the next one is expected, and read otherwise.
+/// After a long argument the connection expects another one and changes how it reads.
 #[test]
 fn one_is_followed_at_once_by_a_shorter_or_longer_one_under_a_key_of_any_length() {
     let node = TestNode::start_with(&[]);
-    // The first two are served by epoll.
+    // The first two connections are served by epoll.
     let mut clients: Vec<Client> = (0..3).map(|_| node.client()).collect();
     let sizes = [100_000, 100_000, 65_536, 100_001, 2000, 70_000];
     for client in &mut clients[1..] {
@@ -108,7 +108,7 @@ fn one_is_followed_at_once_by_a_shorter_or_longer_one_under_a_key_of_any_length(
     }
 }
 
-/// What follows a long argument may come with it.
+/// The bytes after a long argument may arrive in the same read.
 #[test]
 fn they_come_in_pipelines() {
     for node in nodes() {
@@ -140,7 +140,6 @@ fn they_come_in_pipelines() {
     }
 }
 
-/// Wherever the bytes are cut on their way.
 #[test]
 fn they_come_in_pieces() {
     for node in nodes() {
@@ -241,7 +240,7 @@ fn a_paused_node_takes_them_afterwards() {
     }
 }
 
-/// A reply shows the value as it was when it was asked for, however late it is read.
+/// A reply holds the value as of the command's execution, however late it is read.
 #[test]
 fn who_reads_slowly_reads_the_old_value() {
     for node in nodes() {
@@ -267,7 +266,7 @@ fn who_reads_slowly_reads_the_old_value() {
     }
 }
 
-/// Only bytes that have come cost memory, and what it takes to move them once, not those that are announced.
+/// Memory depends on the bytes received (plus one reallocation), not on the declared length.
 #[test]
 fn announced_lengths_cost_nothing() {
     const CLIENTS: usize = 40;

@@ -1,4 +1,4 @@
-//! `maxmemory` holds for every size of value and every mix.
+//! `maxmemory` is enforced for all value sizes and workloads.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use almandine_tests::process::{Running, Server, Start, wait_until};
 use almandine_tests::resp::{Client, Value, info_field};
 
-/// Values of 1 MiB that are on their way from several clients while a file is written anew take up to 3 MiB, whatever the limit.
+/// Large enough that the tolerance covers the 3 MiB which 1 MiB values in flight can take during an AOF rewrite.
 const LIMIT: u64 = 80 << 20;
-/// What may be above the limit.
+/// Allowed overshoot in bytes.
 const TOLERATED: u64 = LIMIT / 20;
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -26,7 +26,7 @@ fn ok(client: &mut Client, request: &[&str]) {
     assert!(!matches!(reply, Value::Error(_)), "{reply:?}");
 }
 
-/// Bytes in use that count.
+/// Returns the bytes in use that count towards `maxmemory`.
 fn used(client: &mut Client) -> u64 {
     let info = client.call(&["INFO", "memory"]).expect("the node answers");
     let info = info.text().expect("a text");
@@ -35,7 +35,7 @@ fn used(client: &mut Client) -> u64 {
     field("used_memory").expect("a number") - uncounted
 }
 
-/// The most that is in use while `work` is done.
+/// Returns the peak memory use while `work` runs.
 fn most_during(node: &Running, work: impl FnOnce() + Send) -> u64 {
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -102,7 +102,7 @@ fn the_limit_holds_while_files_are_written_anew() {
     let most = most_during(&node, || {
         for length in [1000, 100_000, 1 << 20] {
             let mut client = node.client();
-            // The one before may still be under way.
+            // The previous rewrite may still be running.
             let begins = wait_until(PATIENCE, || {
                 let reply = client.call(&["BGREWRITEAOF"]).expect("the node answers");
                 !matches!(reply, Value::Error(_))

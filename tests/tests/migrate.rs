@@ -1,4 +1,4 @@
-//! MIGRATE between servers: everything arrives, nothing is lost when it does not.
+//! MIGRATE between servers: all types are transferred, and a failed transfer loses no keys.
 
 use std::thread;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use almandine_tests::process::{Running, Server, Start, TestNode, wait_until};
 use almandine_tests::resp::{Client, Value};
 
 const PATIENCE: Duration = Duration::from_secs(20);
-/// A relative time to live ends a little later on the other side, milliseconds.
+/// Allowed drift of an expiry time, because MIGRATE sends a relative TTL.
 const DELAY_MS: i64 = 10_000;
 
 fn call<A: AsRef<[u8]>>(client: &mut Client, args: &[A]) -> Value {
@@ -23,14 +23,14 @@ fn start(server: Server) -> Running {
     Start::new(server).run().expect("a server that starts")
 }
 
-/// `MIGRATE` to `target` with what follows the port.
+/// Sends MIGRATE for `target`. `rest` holds the arguments after the port.
 fn migrate(client: &mut Client, target: &Running, rest: &[&str]) -> Value {
     let port = target.address().port().to_string();
     let args = [&["MIGRATE", "127.0.0.1", &port], rest].concat();
     call(client, &args)
 }
 
-/// The same contents, times to live aside, which must be near.
+/// Asserts that the contents are equal, with expiry times within `TTL_DRIFT_MS`.
 fn assert_moved(sent: &Contents, arrived: &Contents) {
     let mut arrived = arrived.clone();
     for (name, held) in &mut arrived {
@@ -117,7 +117,7 @@ fn keys_stay_where_the_other_server_does_not_take_them() {
     let mut there = other.client();
     call(&mut there, &["AUTH", "secret"]);
     call(&mut there, &["SET", "b", "theirs"]);
-    // What was taken is gone, what was not is still here.
+    // Accepted keys are deleted from the source; the rejected key stays.
     let busy =
         error("ERR Target instance replied with error: BUSYKEY Target key name already exists.");
     let rest = [
@@ -139,7 +139,7 @@ fn keys_stay_where_the_other_server_does_not_take_them() {
     assert_eq!(migrate(&mut client, &other, &rest), refused);
     assert_eq!(call(&mut client, &["EXISTS", "b"]), Value::Integer(1));
     drop(other);
-    // A node that moves a key to itself waits for itself.
+    // Migrating a key to the same node blocks until the timeout.
     let waited = migrate(&mut client, &node, &["b", "0", "100"]);
     assert_eq!(
         waited,
@@ -201,7 +201,7 @@ fn keys_on_their_way_are_read_but_not_changed() {
     );
     let moved = call(&mut other.client(), &["LRANGE", "list", "0", "-1"]);
     assert_eq!(moved, Value::Array(vec![Value::bulk("a")]));
-    // Nobody answers: the keys stay, and may be changed again.
+    // After a timeout the keys stay and are writable again.
     other.freeze();
     let failed = migrate(&mut client, &other, &["list", "0", "200", "REPLACE"]);
     let text = failed.text().expect("an error");
@@ -213,7 +213,7 @@ fn keys_on_their_way_are_read_but_not_changed() {
     other.thaw();
 }
 
-/// Redis would stand still inside EXEC until the other server has answered. We say that we do not, and move nothing.
+/// Redis blocks inside EXEC until the target replies. Almandine returns an error and moves nothing.
 #[test]
 fn inside_a_transaction_it_is_refused_and_the_keys_stay() {
     let (from, to) = (TestNode::start(), TestNode::start());

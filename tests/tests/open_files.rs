@@ -1,4 +1,4 @@
-//! Clients beyond what the system permits are told so instead of waiting for ever, and the node goes on.
+//! At the open file limit, new clients get an error instead of hanging, and the node keeps working.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -11,9 +11,9 @@ use almandine_tests::sys;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Starts the node with limits of open files that a shell sets.
+/// Starts a node through a shell script that first runs the `ulimit` commands in `limits`.
 fn start(name: &str, limits: &str, args: &[&str]) -> Result<Running, StartError> {
-    // The node is known by its name.
+    // The harness recognizes Almandine by the name of the executable.
     let dir = build::scratch_dir().join(format!("{name}-{}", std::process::id()));
     fs::create_dir_all(&dir).expect("a directory for the script");
     let script: PathBuf = dir.join("almandine");
@@ -96,7 +96,7 @@ fn without_room_for_anybody_the_node_does_not_start() {
     }
 }
 
-/// What a client reads for whom there is no room.
+/// Asserts that a new client gets the maxclients error.
 #[track_caller]
 fn is_refused(node: &Running) {
     let refusal = node.client().until_closed().expect("the node closes");
@@ -110,7 +110,7 @@ fn ok(client: &mut Client, line: &str) -> Value {
     reply
 }
 
-/// Whether INFO persistence says all of `fields` sooner or later.
+/// Waits until INFO persistence contains all of `fields`.
 #[track_caller]
 fn becomes(client: &mut Client, fields: &[&str]) {
     let is_so = wait_until(PATIENCE, || {
@@ -120,7 +120,7 @@ fn becomes(client: &mut Client, fields: &[&str]) {
     assert!(is_so, "INFO does not say {fields:?}");
 }
 
-/// Writes and has all files of the node written anew; nothing of it may fail.
+/// Asserts that writes, BGSAVE and BGREWRITEAOF all succeed.
 fn goes_on(node: &Running, client: &mut Client) {
     ok(client, "SET k v");
     becomes(
@@ -178,7 +178,7 @@ fn a_node_without_descriptors_refuses_clients_and_goes_on_writing() {
     let numbers = numbers.filter_map(|name| name.to_str()?.parse::<u64>().ok());
     let highest = numbers.max().expect("it has files");
     sys::change_open_files(node.pid(), highest + 1).expect("the limit can be lowered");
-    // Clients take the numbers that are free below.
+    // Use up the remaining descriptors with clients.
     let mut crowd = Vec::new();
     let mut is_served = || {
         let mut client = node.client();

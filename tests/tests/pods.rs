@@ -1,4 +1,5 @@
-//! The manifests of `deploy/kubernetes`: by the published schemas, by themselves, and with our node in place of an image.
+//! The manifests in `deploy/kubernetes`: schema validation, internal consistency, and runs with local processes as
+//! pods.
 
 use almandine_tests::pods::{Manifest, Plan, folder, play};
 use almandine_tests::process::Tool;
@@ -23,7 +24,7 @@ fn manifests_are_valid_by_the_schemas_of_kubernetes() {
     }
 }
 
-/// What no schema says: services, budget and set speak of the same pods, and ports have their names.
+/// The services, disruption budget and StatefulSet must agree on labels and ports, which no schema checks.
 #[test]
 fn what_manifests_name_is_there() {
     for name in SETS {

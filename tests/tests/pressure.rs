@@ -1,4 +1,4 @@
-//! A short run of what `pressure` of the tools plays for hours.
+//! A short run of the `pressure` tool, which can run for hours.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,12 +11,12 @@ fn a_full_disk_and_a_limit_that_changes_cost_nothing_acknowledged() {
         time: Duration::from_secs(14),
         disk: Duration::from_secs(4),
         limit: Duration::from_secs(4),
-        // A build for tests evicts ten times slower.
+        // A test build evicts ten times more slowly.
         grace: Duration::from_secs(2),
         life: Duration::from_secs(7),
         seed: now.map_or(0, |now| now.as_secs()),
         writers: 2,
-        // Two processors may have other tests to run.
+        // Other tests may compete for the CPUs.
         patience: Duration::from_secs(3),
     };
     eprintln!("seed {}", plan.seed);

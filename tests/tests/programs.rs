@@ -1,4 +1,4 @@
-//! Programs that people run on Redis run on our node as they are: queues, locks, limiters, caches.
+//! Applications built on Redis run unmodified: queues, locks, rate limiters and caches.
 
 use std::ffi::OsString;
 use std::path::Path;

@@ -1,6 +1,6 @@
-//! RDB files and DUMP payloads between our node and the servers of others, in both directions.
+//! RDB files and DUMP payloads are compatible with Redis and Valkey in both directions.
 //!
-//! `UPDATE_EXPECT=1` keeps the files that the installed servers write as golden ones.
+//! `UPDATE_EXPECT=1` stores the files written by the installed servers as golden files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ fn assert_same(expected: &Contents, found: &Contents, whose: &str) {
     );
 }
 
-/// How the server that wrote a golden file was told to evict, which decides what it writes of usage.
+/// Returns the eviction policy used for a server's golden file, which determines whether it has LRU or LFU data.
 fn policy(identity: &Identity) -> &'static str {
     match (identity.family.as_str(), identity.version) {
         ("valkey", _) => "allkeys-lfu",
@@ -37,7 +37,7 @@ fn policy(identity: &Identity) -> &'static str {
     }
 }
 
-/// Who has written the file of this name: `redis-8.10.rdb`.
+/// Parses the server and version from a file name such as `redis-8.10.rdb`.
 fn writer(name: &str) -> Identity {
     let name = name.strip_suffix(".rdb").unwrap_or(name);
     let (family, version) = name.split_once('-').unwrap_or((name, "0"));
@@ -49,7 +49,7 @@ fn writer(name: &str) -> Identity {
     }
 }
 
-/// A file of `samples()`, and of what newer servers store otherwise, as this server writes it.
+/// Asserts that an RDB file holds `samples()` plus the newer samples that its writer supports.
 #[track_caller]
 fn check_file(name: &str, bytes: &[u8]) {
     let file = read_file(bytes, Verify::Yes).unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -84,7 +84,7 @@ fn golden_files_are_read() {
 /// A moment in the year 2096.
 const AT_MS: i64 = 4_000_000_000_000;
 
-/// Hashes with fields whose time is up then, packed and not.
+/// Covers hashes with field TTLs, both packed and as hash tables.
 #[test]
 fn times_of_fields_are_read_from_the_file_of_the_first_release_that_wrote_them() {
     reads_times_of_fields("almandine-12.rdb", "redis");
@@ -206,7 +206,7 @@ fn vector_sets_are_read_from_the_file_of_the_first_release_that_wrote_them() {
     fs::copy(&golden, node.dir().join("dump.rdb")).expect("a file in the node's directory");
     ok(&mut client, &["DEBUG", "RELOAD", "NOSAVE"]);
     assert_same(&expected, &held_by(&mut client), "the golden file");
-    // Its graph is there too.
+    // The search graph is loaded too.
     ok(&mut client, &["SELECT", "0"]);
     let wanted = ["VSIM", "vectors:Q8", "ELE", "element 7", "COUNT", "1"];
     let found = ok(&mut client, &wanted).elements();
@@ -273,7 +273,7 @@ fn other_servers_load_our_file() {
     }
 }
 
-/// Servers from 7.2 on, which have our encodings, put every collection of our file into the one that it has here.
+/// Asserts that the server chose the same encoding as Almandine for each collection. Requires version 7.2 or later.
 #[track_caller]
 fn check_encodings(client: &mut Client, whose: &str) {
     for ((db, name), expected) in encodings(&samples()) {
@@ -304,7 +304,7 @@ fn payloads_travel_in_both_directions() {
     }
 }
 
-/// Dumps everything there is and restores it elsewhere; what is there then.
+/// Copies all keys with DUMP and RESTORE, and returns the contents of the target.
 fn move_all(all: &Contents, from: &mut Client, to: &Running) -> Contents {
     let mut target = to.client();
     for ((db, name), held) in all {

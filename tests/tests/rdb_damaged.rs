@@ -1,4 +1,5 @@
-//! Golden RDB files with flipped bits, cut files, invented lengths: an error or a value, no panic, and memory within bounds.
+//! Golden RDB files with bit flips, truncation and bogus lengths either load or fail, without a panic and in bounded
+//! memory.
 #![expect(unsafe_code, reason = "an allocator that counts")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -15,18 +16,18 @@ struct Counting;
 static HELD: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
-// SAFETY: everything is passed on to the system's allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let held = HELD.fetch_add(layout.size(), Ordering::Relaxed) + layout.size();
         PEAK.fetch_max(held, Ordering::Relaxed);
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         HELD.fetch_sub(layout.size(), Ordering::Relaxed);
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract.
         unsafe { System.dealloc(block, layout) }
     }
 }
@@ -36,12 +37,12 @@ static ALLOCATOR: Counting = Counting;
 
 /// Compressed strings become at most 88 times as long, everything else a few times.
 const EXPANSION_MAX: usize = 100;
-/// Room is made for so many bytes of a string before they have come.
+/// Bytes that the reader may preallocate for a string.
 const AHEAD: usize = 1 << 20;
 /// Damaged copies of each file; the fuzz target `snapshots` tries millions.
 const ROUNDS: usize = 1_000;
 
-/// Reads a file and returns whether it could be, and the most memory that took.
+/// Returns whether the file loads, and the peak memory used.
 fn read(bytes: &[u8]) -> (bool, usize) {
     let before = HELD.load(Ordering::Relaxed);
     PEAK.store(before, Ordering::Relaxed);
@@ -49,7 +50,7 @@ fn read(bytes: &[u8]) -> (bool, usize) {
     (is_read, PEAK.load(Ordering::Relaxed).saturating_sub(before))
 }
 
-/// One test for all: another one at the same time would be counted too.
+/// Must be the only test in this binary, because the allocation counters are global.
 #[test]
 fn damaged_golden_files_are_errors_or_values_and_cost_no_memory() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/golden/rdb");

@@ -1,4 +1,4 @@
-//! `rename-command`: clients, files and replicas know a command by different names.
+//! `rename-command` with clients, the AOF and replicas.
 
 use std::fs;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use almandine_tests::process::{Directory, Running, Server, Start, TestNode, wait
 use almandine_tests::resp::{Client, Value};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Longer than any name of the table.
+/// Longer than any built-in command name.
 const SECRET: &str = "b840fc02d524045429941cc15f59e41cb7be6c52";
 
-/// What files of parameters say: every server of a group has the same.
+/// Writes the configuration file that all servers of a test share.
 fn renames(dir: &Directory) -> std::path::PathBuf {
     let lines = [
         "rename-command FLUSHALL ''",
@@ -34,7 +34,7 @@ fn answer(client: &mut Client, line: &str) -> Value {
         .unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
-/// Each server speaks of its commands in the same way.
+/// Checks how renamed commands are dispatched and how they appear in errors and in COMMAND.
 fn clients_find_commands_by_the_new_names(server: &Running) {
     let mut client = server.client();
     for (line, error) in [
@@ -97,7 +97,7 @@ fn commands_are_renamed_for_clients_as_in_redis() {
     }
 }
 
-/// The append-only file holds the names that clients use, and those of the table for what the node adds.
+/// The AOF has the new names for client commands, and the original names for commands that the node generates.
 #[test]
 fn what_was_written_by_new_names_is_read_again() {
     let dir = Directory::new();
@@ -107,7 +107,7 @@ fn what_was_written_by_new_names_is_read_again() {
     assert_eq!(answer(&mut client, "SET expires soon PX 1"), Value::ok());
     assert_eq!(answer(&mut client, "SET gone 1"), Value::ok());
     assert_eq!(answer(&mut client, "REMOVE gone"), Value::Integer(1));
-    // A key whose time is up counts until somebody comes across it, after a start too.
+    // An expired key counts until it is deleted, also after a restart.
     let is_alone = |client: &mut Client| {
         wait_until(PATIENCE, || answer(client, "DBSIZE") == Value::Integer(1))
     };
@@ -118,7 +118,7 @@ fn what_was_written_by_new_names_is_read_again() {
     assert!(is_alone(&mut client));
 }
 
-/// Servers of a group have the same names, whichever of them leads.
+/// Covers Almandine and Redis in either role.
 #[test]
 fn replicas_with_the_same_names_follow() {
     let dir = Directory::new();
@@ -150,7 +150,7 @@ fn replicas_with_the_same_names_follow() {
     }
 }
 
-/// A stream may come from a primary that has no new names.
+/// The primary may have no renames configured.
 #[test]
 fn names_of_the_table_are_understood_from_a_primary() {
     let dir = Directory::new();

@@ -1,4 +1,4 @@
-//! The Sentinel port of real nodes: what clients are told while the group changes, and that programs of others find their way.
+//! The Sentinel port: replies and events during group changes, and compatibility with Sentinel client libraries.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -30,7 +30,7 @@ fn text(value: Value) -> Vec<String> {
     elements.iter().filter_map(Value::text).collect()
 }
 
-/// The messages of a subscriber, up to one on `channel`.
+/// Receives messages up to and including the first one on `channel`.
 fn heard_until(client: &mut Client, channel: &str) -> Vec<String> {
     let mut heard = Vec::new();
     loop {
@@ -65,7 +65,7 @@ fn a_switch_is_named_and_told_by_every_node() {
             .position(|channel| *channel == "+switch-master");
         assert_eq!(switch, Some(places.len() - 2), "{heard:?}");
     }
-    // Whoever has heard it is told the same by whomever it asks.
+    // Once the event is delivered, every node reports the same primary.
     let named = |port: &u16| {
         text(
             connect(*port)
@@ -82,7 +82,7 @@ fn a_switch_is_named_and_told_by_every_node() {
     stage.end();
 }
 
-/// What every version of Redis's Sentinel answers alike, and a node too.
+/// Commands that get the same reply from every Redis Sentinel version and from Almandine.
 const SAME: &str = "\
 PING a b
 ROLE
@@ -143,7 +143,7 @@ fn names(client: &mut Client, line: &str) -> Vec<String> {
     record.iter().step_by(2).filter_map(Value::text).collect()
 }
 
-/// It watches over our group as over any other, with a quorum that it never has.
+/// A real Sentinel monitors the group, with an unreachable quorum so that it never starts a failover.
 #[test]
 fn answers_are_those_of_a_real_sentinel() {
     let Some(server) = Server::redis_if_installed() else {
@@ -237,7 +237,7 @@ fn a_node_without_a_group_says_why_it_has_no_such_port() {
     }
 }
 
-/// Whoever sends too much, or nothing that can be read, is let go, and the others do not notice.
+/// An oversized or malformed request closes only the connection that sent it.
 #[test]
 fn bad_requests_end_their_connection_and_nothing_else() {
     let stage = set();

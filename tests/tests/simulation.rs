@@ -1,9 +1,9 @@
-//! Schedules of the cluster machine; the long run is `almandine-tests simulate`.
+//! Deterministic simulation of the cluster state machine. `almandine-tests simulate` runs more schedules.
 
 use almandine_cluster::switches::{RULES, Rule};
 use almandine_tests::simulation::{Many, idle, play, play_many};
 
-/// The same ones in every run: new ones are looked for by the tool.
+/// Fixed for reproducibility; the `simulate` tool explores new seeds.
 const SEEDS: std::ops::Range<u64> = 1000..3_000;
 
 #[test]
@@ -17,15 +17,15 @@ fn every_schedule_keeps_the_rules_and_ends_in_agreement() {
     }
 }
 
-/// Schedules within which the lack of a rule must be noticed, and how many are played between two looks.
+/// A disabled rule must cause a failure within this many schedules.
 const NOTICED_WITHIN: u64 = 10_000;
 const AT_ONCE: u64 = 50;
-/// Schedules that need rules which few do. They only save time: where they show nothing, the search goes on.
+/// Seeds known to exercise rarely needed rules. They only save time: the regular search follows them.
 const RARE: [u64; 11] = [
     1161, 1166, 1229, 1263, 1436, 1674, 1834, 2205, 3373, 3397, 5190,
 ];
 
-/// Whether somebody notices that the machines lack a rule.
+/// Returns whether any schedule fails with `rule` disabled.
 fn is_missed(rule: Rule) -> bool {
     let parts = (0..NOTICED_WITHIN / AT_ONCE).map(|part| SEEDS.start + part * AT_ONCE);
     let rare = RARE.into_iter().map(|seed| seed..seed + 1);
@@ -54,6 +54,6 @@ fn a_large_cluster_says_little_while_nothing_happens() {
         idle(8, 1).expect("agreement"),
         idle(40, 1).expect("agreement"),
     );
-    // The leader speaks with everybody; all others only with it.
+    // The Raft leader talks to every node, and the other nodes only to the leader.
     assert!(many.frames <= few.frames * 1.5, "{few:?} {many:?}");
 }

@@ -1,5 +1,5 @@
-//! A disk that fails to sync, or to take a manifest, as strace makes it: after a failed sync nobody knows what the disk
-//! holds, so the node stops before it acknowledges anything more, and what was acknowledged is there when it starts again.
+//! fsync and manifest write errors, injected with strace. After a failed AOF fsync the disk contents are unknown, so
+//! the node exits before it acknowledges another write. Acknowledged writes survive the restart.
 
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use almandine_tests::process::{Directory, Server, Start, TestNode, Trouble, wait
 use almandine_tests::resp::{Client, Value};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What the node says when it stops.
+/// Logged before the node exits.
 const END: &str = "the append-only file is lost: the node stops";
 
 fn start(dir: &Directory, policy: &str) -> TestNode {
     let args = ["--appendonly", "yes", "--appendfsync", policy];
     let mut node = TestNode::start_in(dir, &args);
-    // The log of a directory is that of all its nodes.
+    // The log file also holds the lines of earlier nodes in this directory.
     for text in [END, "cannot be written anew", "rewrite terminated with"] {
         node.announce(text);
     }
@@ -31,7 +31,7 @@ fn push(client: &mut Client, number: i64) -> bool {
     }
 }
 
-/// What the list holds: all that was acknowledged, and at most one that was under way.
+/// Restarts the node and asserts that the list has every acknowledged element and at most one more.
 fn holds(dir: &Directory, policy: &str, acknowledged: i64) {
     let node = start(dir, policy);
     let found = node.client().call(&["LRANGE", "list", "0", "-1"]);
@@ -98,12 +98,12 @@ fn a_sync_that_fails_when_a_rewrite_begins_stops_the_node() {
     let mut node = start(&dir, "no");
     let mut client = node.client();
     assert!(push(&mut client, 0));
-    // The names of the directory are synced as well.
+    // Fail the fsync of the directory.
     let fault = "inject=fsync:error=EIO";
     let Some(_trouble) = Trouble::begin(&node, &["-e", fault]) else {
         return;
     };
-    // The node may have ended before it could answer.
+    // The node may exit before it replies.
     let _ = client.call(&["BGREWRITEAOF"]);
     ends(&mut node);
     holds(&dir, "no", 1);
@@ -144,7 +144,8 @@ fn a_manifest_for_which_there_is_no_room_costs_a_rewrite_and_nothing_else() {
     let mut node = run();
     let mut client = node.client();
     assert!(push(&mut client, 0));
-    // The first manifest names the increment, the second the base; the third rewrite succeeds.
+    // The first rewrite fails at the manifest that adds the increment, the second at the one that adds the base. The
+    // third succeeds.
     let manifest = "appendonlydir/temp-appendonly.aof.manifest";
     let fault = "inject=openat:error=ENOSPC:when=1..3+2";
     let Some(_trouble) = Trouble::begin(&node, &["-P", manifest, "-e", fault]) else {

@@ -1,4 +1,4 @@
-//! Which thread carries which connection, and that clients do not notice when it changes.
+//! Assignment of connections to threads, and transparent migration between threads.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::scope;
@@ -10,10 +10,10 @@ use almandine_tests::sys::cpu_time;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const CROWD: usize = 8;
-/// Requests that take three looks of the listener at the threads, at one a millisecond.
+/// At one request per millisecond, this spans three of the listener's load samples.
 const RUN: u64 = 300;
 
-/// Plays `scene` with a node that serves by io_uring, if the kernel grants it, and with one that serves by epoll.
+/// Runs `test` against a node that uses io_uring, if available, and against one that uses epoll.
 fn with_each(scene: impl Fn(&TestNode)) {
     let args = ["--threads", "3", "--thread-busy-limit", "100", "--io-uring"];
     for transport in ["auto", "no"] {
@@ -21,7 +21,7 @@ fn with_each(scene: impl Fn(&TestNode)) {
     }
 }
 
-/// Counts up in a database of its own, and knows what the answers must be.
+/// A client that increments a counter in a separate database and checks every reply.
 struct Counter {
     client: Client,
     number: usize,
@@ -43,7 +43,7 @@ impl Counter {
         }
     }
 
-    /// With pauses, for connections move only if a processor has time to spare.
+    /// Counts with pauses, because connections migrate only while a CPU has spare time.
     fn count_until(mut self, stop: &AtomicBool) -> Counter {
         while !stop.load(Ordering::Relaxed) {
             let nothing = self.client.line("BLPOP nothing 0.002").expect("a reply");
@@ -94,7 +94,7 @@ impl Counter {
     }
 }
 
-/// How many connections each thread carries.
+/// Returns the number of connections on each thread.
 fn carried(control: &mut Client) -> [usize; 3] {
     let list = control.line("CLIENT LIST").expect("a list").text();
     let list = list.expect("a text");
@@ -106,7 +106,7 @@ fn set_limit(control: &mut Client, percent: &str) {
     assert_eq!(reply.expect("a reply").text().as_deref(), Some("OK"));
 }
 
-/// All count until some of them are carried by other threads.
+/// Runs all counters until some have migrated to other threads.
 fn count_until_some_have_moved(control: &mut Client, counters: Vec<Counter>) -> Vec<Counter> {
     let stop = AtomicBool::new(false);
     set_limit(control, "1");
@@ -141,7 +141,7 @@ fn connections_move_when_their_thread_is_busy_and_come_back() {
             assert!(are_back, "{:?}", carried(&mut control));
             counters.iter_mut().for_each(Counter::check);
         }
-        // Whoever was left behind has gone.
+        // Migration must not leak file descriptors.
         assert!(wait_until(PATIENCE, || node.open_files() <= files));
         let killed = control.line("CLIENT KILL SKIPME yes").expect("a reply");
         assert_eq!(killed.integer(), Some(CROWD as i64));
@@ -160,7 +160,7 @@ fn without_a_limit_all_threads_carry_equally_many() {
     for client in &mut crowd {
         client.line("PING").expect("a reply");
     }
-    // The harness has just looked whether the node answers: that connection may have been there still.
+    // The harness's startup probe may still have been connected, which skews the distribution.
     let share = carried(&mut control);
     assert!(share.iter().all(|count| *count >= 2), "{share:?}");
 }
@@ -184,7 +184,7 @@ fn a_thread_polls_while_one_client_keeps_asking_and_does_not_count_that_as_work(
         assert!(wait_until(PATIENCE, sleeps));
         let polls = || sleeps_in_a_run(&mut client, "100000") < RUN / 2;
         assert!(wait_until(PATIENCE, polls));
-        // The thread has used a whole processor for two looks of the listener, and is chosen all the same.
+        // The thread polled on a full CPU for two load samples, yet still gets the new connection.
         assert_eq!(carried(&mut node.client()), [2, 0, 0]);
         let used = || cpu_time(node.pid()).expect("it runs");
         let rests = || {

@@ -1,5 +1,5 @@
-//! Programs that we did not write, used against our node: redis-cli, redis-benchmark, redis-py. Each check runs where the
-//! program is installed.
+//! Third-party tools against a node: redis-cli, redis-benchmark, redis-py. Each test runs only if its tool is
+//! installed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,7 +9,7 @@ use almandine_engine::commands::table;
 use almandine_tests::process::{Run, TestNode, Tool};
 use almandine_tests::resp::Value;
 
-/// redis-cli, connected to `node`; what it prints does not depend on a terminal.
+/// Returns redis-cli configured for `node`. It runs without a terminal.
 fn cli(node: &TestNode) -> Option<Tool> {
     let port = node.address().port().to_string();
     Tool::if_installed("redis-cli").map(|cli| cli.args(["-p", &port]))
@@ -19,7 +19,7 @@ fn run(tool: &Tool, args: &[&str]) -> Run {
     tool.clone().args(args).run(b"")
 }
 
-/// What redis-cli prints, for the words of one request or its own flags.
+/// Runs redis-cli, asserts that it succeeds and returns its output.
 #[track_caller]
 fn says(cli: &Tool, args: &[&str]) -> String {
     run(cli, args).success()
@@ -243,7 +243,7 @@ fn redis_cli_finds_keys_that_take_much_memory() {
 fn redis_cli_shows_statistics() {
     let node = furnished();
     let Some(cli) = cli(&node) else { return };
-    // It writes to a pipe by the block, so many rows come at once and the last one is cut.
+    // Output to a pipe is block-buffered, so the last row may be incomplete.
     let run = cli
         .args(["--stat", "-i", "0.01"])
         .run_for(Duration::from_secs(3));
@@ -271,7 +271,7 @@ fn redis_cli_shows_statistics() {
 fn redis_cli_measures_latency() {
     let node = TestNode::start();
     let Some(cli) = cli(&node) else { return };
-    // Without a terminal it measures for a second and prints: least, most, average, samples.
+    // Without a terminal it samples for a second and prints min, max, average and sample count.
     let out = says(&cli, &["--latency", "-i", "1"]);
     let numbers: Vec<f64> = out
         .split_whitespace()
@@ -286,7 +286,7 @@ fn redis_cli_measures_latency() {
     );
 }
 
-/// redis-cli knows of HGETDEL and DELIFEQ only what COMMAND DOCS tells it: they are younger or another server's.
+/// HGETDEL is newer than this redis-cli and DELIFEQ is Valkey's, so their help must come from COMMAND DOCS.
 #[test]
 fn redis_cli_shows_the_help_that_the_node_has() {
     let node = TestNode::start();
@@ -310,7 +310,7 @@ fn redis_cli_shows_the_help_that_the_node_has() {
     }
 }
 
-/// What redis-benchmark of every version runs unless it is told otherwise.
+/// The default tests that all versions of redis-benchmark have.
 const BENCHMARKS: [&str; 20] = [
     "PING_INLINE",
     "PING_MBULK",
@@ -334,7 +334,7 @@ const BENCHMARKS: [&str; 20] = [
     "MSET (10 keys)",
 ];
 
-/// The figures of redis-benchmark, by name.
+/// Runs redis-benchmark and returns the requests per second of each test.
 #[track_caller]
 fn figures(node: &TestNode, args: &[&str]) -> Option<Vec<(String, f64)>> {
     let benchmark = Tool::if_installed("redis-benchmark")?;
@@ -347,7 +347,7 @@ fn figures(node: &TestNode, args: &[&str]) -> Option<Vec<(String, f64)>> {
     };
     assert!(run.status.is_some_and(|status| status.success()), "{run:?}");
     assert!(!complains(&run.out) && !complains(&run.err), "{run:?}");
-    // A line is written over and over until its test is done.
+    // Progress lines are overwritten with `\r` until a test is done.
     let lines = run.out.split(['\r', '\n']);
     let done = lines.filter_map(|line| {
         let (name, figure) = line.split_once(": ")?;

@@ -1,5 +1,5 @@
-//! Both ways to the clients, io_uring and epoll, under what strains them: each test here runs with either. Everything else is
-//! tested with the one that the node chooses; `ALMANDINE_IO_URING=no cargo test -p almandine-tests` takes the other.
+//! Stress tests that run with both client transports, io_uring and epoll. All other tests use the node's default;
+//! `ALMANDINE_IO_URING=no cargo test -p almandine-tests` runs them with epoll.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -15,7 +15,7 @@ use almandine_tests::sys;
 const PATIENCE: Duration = Duration::from_secs(30);
 const MEGABYTE: usize = 1 << 20;
 
-/// Whether the kernel grants io_uring: asked once, and said if it does not.
+/// Returns whether io_uring is available. Checks once, and reports a skip if it is not.
 fn has_io_uring() -> bool {
     static ANSWER: OnceLock<bool> = OnceLock::new();
     *ANSWER.get_or_init(|| {
@@ -32,7 +32,7 @@ fn has_io_uring() -> bool {
     })
 }
 
-/// Plays `scene` with a node of each transport.
+/// Runs `test` against a node with each transport.
 #[track_caller]
 fn with_each(args: &[&str], mut scene: impl FnMut(&mut TestNode)) {
     for (wish, said) in [
@@ -62,7 +62,7 @@ fn info(control: &mut Client, field: &str) -> u64 {
         .expect("a number")
 }
 
-/// Nobody but `control` is connected, and the files of the others are closed.
+/// Waits until only `control` is connected and the other clients' descriptors are closed.
 #[track_caller]
 fn is_alone(node: &TestNode, control: &mut Client, files: usize) {
     let alone = process::wait_until(PATIENCE, || info(control, "connected_clients") == 1);
@@ -79,11 +79,11 @@ fn is_alone(node: &TestNode, control: &mut Client, files: usize) {
     assert!(closed, "{} files, {files} before", node.open_files());
 }
 
-/// A client that means well, and the files that are open for it and the node itself.
+/// Returns a well-behaved client, and the node's number of open files with only that client connected.
 fn control(node: &TestNode) -> (Client, usize) {
     let mut control = node.client();
     control.line("PING").expect("the node answers");
-    // Every thread has begun, with what it needs, when it has answered.
+    // Get a reply from every thread, so that each has opened its descriptors.
     let mut others: Vec<Client> = (0..16).map(|_| node.client()).collect();
     for other in &mut others {
         other.line("PING").expect("the node answers");
@@ -148,7 +148,8 @@ fn values_of_every_size_come_back_however_they_are_cut() {
     });
 }
 
-/// Each request has a turn of its own and nobody reads, so the socket is full in the middle of one of the values.
+/// Each round runs in a separate event loop turn and the client does not read, so the socket fills up in the middle of
+/// a value.
 #[test]
 fn values_on_their_way_stay_as_they_were_when_they_were_asked_for() {
     const SIZE: usize = 200_000;
@@ -176,8 +177,8 @@ fn values_on_their_way_stay_as_they_were_when_they_were_asked_for() {
     });
 }
 
-/// Who ends right after a request, in whatever way, is answered where possible, and forgotten. The node hears of the request
-/// and of the end at once, for it is busy meanwhile.
+/// A client that disconnects right after a request gets its reply if possible, and is cleaned up. The node is kept busy
+/// so that it sees the request and the disconnect together.
 #[test]
 fn ends_that_come_with_the_last_request_are_seen() {
     with_each(&["--threads", "1"], |node| {
@@ -238,7 +239,7 @@ fn ends_of_unix_sockets_are_seen() {
     );
 }
 
-/// `printf ... | nc -N`: who has asked says that nothing more will come, and then reads.
+/// Like `printf ... | nc -N`: the client shuts down its write side and then reads the replies.
 #[test]
 fn who_ends_only_its_own_half_is_sent_everything() {
     with_each(
@@ -257,7 +258,7 @@ fn who_ends_only_its_own_half_is_sent_everything() {
             for (requests, replies) in [
                 (get("long"), long.clone()),
                 (get("long").repeat(3), long.repeat(3)),
-                // Each of them waits until it is on the disk.
+                // Each of these replies waits for an fsync.
                 (b"INCR count\r\n".repeat(30_000), numbers.into_bytes()),
                 (
                     [set("small", b"v"), b"GET sm".to_vec()].concat(),
@@ -280,7 +281,7 @@ fn who_ends_only_its_own_half_is_sent_everything() {
                     replies.len()
                 );
             }
-            // A request that waits for the end of a pause is run then.
+            // A paused request still runs when the pause ends.
             control.line("CLIENT PAUSE 300 ALL").expect("a reply");
             let mut paused = connect(node);
             paused.write_all(b"PING\r\n").expect("the node reads");
@@ -292,7 +293,7 @@ fn who_ends_only_its_own_half_is_sent_everything() {
     );
 }
 
-/// Far more bytes at once than there are buffers.
+/// Sends far more at once than the receive buffers hold.
 #[test]
 fn a_crowd_that_sends_much_at_once_is_answered() {
     with_each(&[], |node| {
@@ -312,7 +313,8 @@ fn a_crowd_that_sends_much_at_once_is_answered() {
     });
 }
 
-/// What a slow reader is to get waits for it, others are served meanwhile; who stops reading for good is closed at its limit.
+/// Replies for a slow reader are buffered while other clients are served. A client that never reads is closed at its
+/// limit.
 #[test]
 fn slow_readers_get_everything_and_those_who_do_not_read_are_closed() {
     with_each(&[], |node| {
@@ -332,7 +334,7 @@ fn slow_readers_get_everything_and_those_who_do_not_read_are_closed() {
             );
             expect(&mut slow, &reply, "GET");
         }
-        // QUIT waits until all has left.
+        // QUIT waits until all replies are sent.
         slow.write_all(&[get("megabyte").repeat(10), b"QUIT\r\n".to_vec()].concat())
             .expect("the node reads");
         for _ in 0..10 {
@@ -388,8 +390,8 @@ fn killed_clients_are_gone_whatever_they_do() {
     });
 }
 
-/// A kernel is imitated that wakes threads late which wait for io_uring. Everybody who is connected stays so, whatever he waits
-/// for, and is served promptly again.
+/// Simulates a kernel with slow io_uring wakeups. Every client keeps its connection and state, and is served promptly
+/// again.
 #[test]
 fn clients_go_on_by_epoll_where_io_uring_wakes_threads_late() {
     if !has_io_uring() {
@@ -461,7 +463,7 @@ fn clients_go_on_by_epoll_where_io_uring_wakes_threads_late() {
             assert_eq!(says(client, "PING"), Value::Simple(b"PONG".to_vec()));
         }
     }
-    // Each of 500 requests would wait for 15 ms.
+    // With io_uring, each of the 500 requests would take 15 ms.
     assert!(began.elapsed() < Duration::from_secs(4), "{began:?}");
     assert_eq!(says(&mut control, "DBSIZE"), Value::Integer(3));
 }

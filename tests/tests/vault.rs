@@ -1,5 +1,5 @@
-//! The vault on a disk that forgets what was not synced, in a process that is killed, and on a full disk. Here in small;
-//! `almandine-tests crash-images` and `vault-kills` play more.
+//! The metadata store under simulated power loss, `kill -9` and a full disk. `almandine-tests crash-images` and
+//! `vault-kills` run more rounds.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ fn time() -> u64 {
     time.map_or(0, |time| time.as_secs())
 }
 
-/// None where calls cannot be recorded; CI must be able to.
+/// Checks simulated crash images. Returns `None` if system calls cannot be traced, which is an error in CI.
 fn images(seed: u64, disk: DiskKind) -> Option<Report> {
     said_if_missing(can_record().then_some(()), "a strace that may trace")?;
     let plan = Plan {
@@ -49,7 +49,7 @@ fn no_image_of_a_crash_has_forgotten_what_was_acknowledged() {
     assert!(report.unborn > 0, "{report}");
 }
 
-/// The test above can fail.
+/// Shows that the test above can fail.
 #[test]
 fn a_vault_that_is_not_synced_is_found_out() {
     let Some(report) = images(1, DiskKind::ForgetsData) else {
@@ -74,7 +74,7 @@ struct Mounted(PathBuf);
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        // Nobody can do anything about it.
+        // Best-effort cleanup.
         let _ = sys::unmount(&self.0);
     }
 }
@@ -83,7 +83,7 @@ fn value(number: u64) -> Vec<u8> {
     vec![number as u8; 3000]
 }
 
-/// Commits until an error: how many were acknowledged, and the error.
+/// Commits until an error occurs. Returns the number of acknowledged commits and the error.
 fn fill(vault: &mut Vault, from: u64) -> (u64, VaultError) {
     for number in from.. {
         let changes = [
@@ -131,7 +131,7 @@ fn a_full_disk_costs_the_ballast_first_and_no_commit_ever() {
     match open() {
         Err(VaultError::Full { .. }) => {}
         Err(error) => panic!("{error}"),
-        // It may fit just so; then it must be whole.
+        // If there is just enough space to open the store, it must be intact.
         Ok(vault) => assert!(holds(&vault, acknowledged) >= acknowledged),
     }
     let copy = Directory::new();

@@ -1,7 +1,7 @@
-//! What TLS costs, beside the servers of others that speak it.
+//! TLS overhead, compared with the reference servers that support TLS.
 //!
-//! Processor time of the server for each request (load by redis-benchmark), and how long a client that is connected waits while
-//! others have handshakes.
+//! Measures server CPU time per request (under redis-benchmark), and the latency of a connected client while other
+//! clients perform handshakes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,12 +14,12 @@ use almandine_tests::bench::Pinning;
 use almandine_tests::process::{Running, Server, Start, Tool};
 use almandine_tests::sys;
 
-/// Each figure is the median of so many, the servers in turn.
+/// Each result is the median of this many interleaved rounds.
 const ROUNDS: usize = 5;
-/// Handshakes a second, by so many threads.
+/// Handshakes per second, across all dialler threads.
 const RATE: u32 = 1000;
 const DIALLERS: u32 = 4;
-/// How long a client is watched, and how often it asks.
+/// How long latency is sampled.
 const WATCHED: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_micros(500);
 
@@ -53,7 +53,7 @@ fn start(authority: &Authority, cpu: Option<usize>) -> Vec<Runner> {
     servers.filter_map(start).collect()
 }
 
-/// Microseconds of processor time for each request.
+/// Returns the server's CPU time per request, in microseconds.
 fn cost(runner: &Runner, load: &Tool, test: &str, pipeline: &str, requests: u32) -> f64 {
     let used = || sys::cpu_time(runner.server.pid()).expect("it runs");
     let before = used();
@@ -65,7 +65,7 @@ fn cost(runner: &Runner, load: &Tool, test: &str, pipeline: &str, requests: u32)
     (used() - before).as_secs_f64() * 1e6 / f64::from(requests)
 }
 
-/// The 99th percentile of the waits of one client, while others have so many handshakes a second; and how many they had.
+/// Returns one client's p99 latency while other clients attempt `rate` handshakes per second, and the rate achieved.
 fn wait(authority: &Authority, runner: &Runner, rate: u32, groups: Groups) -> (Duration, usize) {
     let (is_over, done) = (AtomicBool::new(false), AtomicUsize::new(0));
     let mut client = authority.client(runner.tls, Some("client"));
@@ -73,7 +73,7 @@ fn wait(authority: &Authority, runner: &Runner, rate: u32, groups: Groups) -> (D
     let waits = scope(|scope| {
         for _ in 0..if rate > 0 { DIALLERS } else { 0 } {
             scope.spawn(|| {
-                // They stand for other machines: their half of a handshake must not delay the client that is watched.
+                // These threads simulate remote hosts, so their side of a handshake must not delay the measured client.
                 sys::run_when_idle().expect("a thread may lower itself");
                 let mut next = Instant::now();
                 while !is_over.load(Ordering::Relaxed) {
@@ -101,7 +101,7 @@ fn wait(authority: &Authority, runner: &Runner, rate: u32, groups: Groups) -> (D
     (waits[waits.len() * 99 / 100], per_second)
 }
 
-/// The median of what `measure` finds for each case, the cases in turn.
+/// Returns the median of `measure` for each case, interleaving the cases.
 fn medians<C, T: PartialOrd>(
     cases: &[C],
     measure: impl Fn(&C) -> T,
@@ -118,7 +118,7 @@ fn medians<C, T: PartialOrd>(
     })
 }
 
-/// The figures as lines. `pinning` holds for processor times; handshakes may use all processors.
+/// Runs the benchmark and returns its report. `pinning` applies only to the CPU time measurements.
 pub(crate) fn run(pinning: Pinning) -> String {
     let mut text = String::new();
     let authority = Authority::new();
@@ -127,7 +127,7 @@ pub(crate) fn run(pinning: Pinning) -> String {
         (RATE, CLASSIC, "classic "),
         (RATE, POST_QUANTUM, "post-quantum "),
     ];
-    // Rest and load by turns: the machine's own delays change from minute to minute.
+    // Alternate idle and loaded runs, because the host's background latency drifts.
     for runner in start(&authority, None) {
         let measure = |&(rate, groups, _): &_| wait(&authority, &runner, rate, groups);
         for ((_, _, kind), (p99, had)) in medians(&situations, measure) {

@@ -12,15 +12,15 @@ use almandine_cluster::frame::{Body, Frame};
 /// The `cluster-secret` of all nodes.
 pub(crate) const SECRET: &str = "golden";
 const NODES_MAX: usize = 3;
-/// Bytes of a greeting, and of a frame between its length and its body.
+/// Size of the greeting in bytes. `HEADER` is the size of the part of a frame between its length and its body.
 const GREETING: usize = 57;
 const HEADER: usize = 62;
-/// Frames that are kept of each direction of one connection.
+/// Number of frames kept for each direction of a connection.
 const FRAMES_KEPT: usize = 8;
 
 type Stream = Arc<Mutex<Vec<u8>>>;
 
-/// What the dialler and the listener of each connection have sent.
+/// Records the bytes sent in both directions of each connection.
 pub(crate) struct Recorder(Arc<Mutex<Vec<[Stream; 2]>>>);
 
 /// Returns the real bus port of a node.

@@ -12,7 +12,7 @@ use crate::bus::{self, SECRET};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A write, a read and its reply. `#` stands for a hash tag.
+/// A write, a read and its reply. `#` is a placeholder for a hash tag.
 const DATA: [(&str, &str, &str); 6] = [
     ("SET {#}string value", "GET {#}string", "value"),
     ("INCRBY {#}counter 42", "GET {#}counter", "42"),
@@ -52,7 +52,7 @@ pub(crate) fn port(number: usize) -> usize {
     7401 + number
 }
 
-/// Returns the value of `cluster-seeds` that leads to a node.
+/// Returns the `cluster-seeds` entry for a node.
 pub(crate) fn seed(number: usize) -> String {
     format!("127.0.0.1:{}@{}", port(number), bus::tap_port(number))
 }
@@ -79,7 +79,7 @@ impl Nodes {
         Nodes { args, nodes }
     }
 
-    /// Runs a command, again and again while it is refused.
+    /// Runs a command, retrying while it returns an error.
     pub(crate) fn run(&self, number: usize, line: &str) -> String {
         let node = &self.nodes[number].running;
         let mut reply = Value::Null;

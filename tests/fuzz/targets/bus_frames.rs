@@ -1,4 +1,4 @@
-//! Frames between nodes, behind their tag: a member may be of another version, or broken.
+//! Authenticated cluster bus frames. Even a member may be faulty or run another version.
 #![no_main]
 
 mod memory;

@@ -1,26 +1,26 @@
-//! How long RDB is with its compressed strings unpacked. Servers write a megabyte of one letter in 12 kB, so the length of a file
-//! alone is no bound for what reading it takes.
+//! Estimates the decompressed size of RDB data. A megabyte of one letter compresses to 12 kB, so the file size alone
+//! does not bound the memory needed to load it.
 
 /// The first byte of a compressed string; its two lengths follow.
 const COMPRESSED: u8 = 0xc3;
-/// Three bytes of LZF stand for 264 at most.
+/// Three bytes of LZF expand to at most 264.
 const EXPANSION_MAX: usize = 88;
 
-/// Bytes, at most: whatever looks like a compressed string counts as one.
+/// Returns an upper bound in bytes: anything that resembles a compressed string is counted as one.
 pub fn unpacked_len(rdb: &[u8]) -> usize {
     let starts = (0..rdb.len()).filter(|&at| rdb[at] == COMPRESSED);
     let strings = starts.filter_map(|at| stated_len(&rdb[at + 1..]));
     rdb.len() + strings.sum::<usize>()
 }
 
-/// The length of the string that begins with its two lengths; none if the bytes behind them cannot stand for as many.
+/// Returns the declared decompressed length of a string, or `None` if the remaining bytes cannot expand to it.
 fn stated_len(string: &[u8]) -> Option<usize> {
     let (packed, rest) = length(string)?;
     let (unpacked, rest) = length(rest)?;
     (packed <= rest.len() && unpacked <= packed * EXPANSION_MAX).then_some(unpacked)
 }
 
-/// A length, and what follows it.
+/// Parses an RDB length and returns it with the remaining bytes.
 fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let (&first, rest) = bytes.split_first()?;
     let (high, more) = match first {

@@ -1,4 +1,4 @@
-//! Configuration files: what is in force after one is written into it, and is in force after the next start.
+//! Configuration files: parsing, rewriting and parsing again must give the same parameters.
 #![no_main]
 
 mod memory;
@@ -16,7 +16,7 @@ fn command(name: &[u8]) -> Option<&'static str> {
 
 fn read(text: &[u8]) -> Option<Params> {
     let directives = conf::directives(text).ok()?;
-    // An include may read any file of this machine.
+    // An include could read any file on the host.
     if directives.iter().any(|directive| directive.name.eq_ignore_ascii_case(b"include")) {
         return None;
     }

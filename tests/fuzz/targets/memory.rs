@@ -1,4 +1,4 @@
-//! How much memory reading an input takes.
+//! An allocator that checks peak memory use while an input is parsed.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -11,12 +11,12 @@ static PEAK: AtomicUsize = AtomicUsize::new(0);
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// What a reader may hold whatever it reads, bytes: its buffers.
+/// Bytes that a parser may allocate for buffers, regardless of its input.
 const ALWAYS: usize = 1 << 20;
-/// What it may hold for each byte of its input.
+/// Additional bytes allowed per input byte.
 const FACTOR: usize = 10;
 
-/// Runs `read`, whose input has `len` bytes.
+/// Runs `read` and asserts that its peak memory is within the limit for an input of `len` bytes.
 pub fn bounded<T>(len: usize, read: impl FnOnce() -> T) -> T {
     let before = HELD.load(Relaxed);
     PEAK.store(before, Relaxed);

@@ -1,4 +1,4 @@
-//! Arguments of RESTORE. What is read is written again, and read again as the same value.
+//! RESTORE payloads. Every accepted value must survive a DUMP and RESTORE round trip.
 #![no_main]
 
 mod compressed;

@@ -1,4 +1,4 @@
-//! What clients send: a stream means the same in one piece and cut in two.
+//! Client requests: a stream must parse identically in one piece and split in two.
 #![no_main]
 
 mod memory;
@@ -6,7 +6,7 @@ mod memory;
 use almandine_protocol::{Batch, Limits, Parser};
 use libfuzzer_sys::fuzz_target;
 
-/// The words of all requests, and whether an error has ended the stream.
+/// Returns the arguments of all requests, and whether parsing stopped at an error.
 fn read(pieces: [&[u8]; 2]) -> (Vec<Vec<Vec<u8>>>, bool) {
     let (mut parser, mut batch, limits) = (Parser::default(), Batch::default(), Limits::default());
     let (mut requests, mut unread) = (Vec::new(), Vec::new());

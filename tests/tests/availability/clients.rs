@@ -14,7 +14,7 @@ fn connect(nodes: &Cluster, number: usize, lines: &[&str]) -> Client {
     client
 }
 
-/// A connection that is too old to have been caused by the failover.
+/// Returns a connection old enough not to be mistaken for a reconnect caused by the failover.
 fn established(nodes: &Cluster, number: usize) -> Client {
     let mut client = nodes.client(number);
     nodes.wait("a second", |_| {

@@ -20,7 +20,7 @@ fn group_plan(args: &[&str]) -> Plan {
         .args(args)
 }
 
-/// A ready group whose nodes all have the key `kept`, and its primary.
+/// Starts a group whose nodes all have the key `kept`. Returns the group and the index of its primary.
 fn group(plan: Plan, count: usize) -> (Cluster, usize) {
     let mut group = plan.start_seeded(count);
     for warning in [

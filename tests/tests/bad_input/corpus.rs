@@ -1,39 +1,37 @@
-//! What is sent, what must be answered, and what becomes of the connection.
+//! Malformed requests, each with its expected reply and connection state.
 
 use std::borrow::Cow;
 
 type Bytes = Cow<'static, [u8]>;
 
-/// One case.
 #[derive(Debug, Clone)]
 pub(crate) struct Case {
-    /// All that is sent.
+    /// Raw request bytes.
     pub(crate) sent: Bytes,
-    /// All that is answered.
+    /// Expected reply bytes.
     pub(crate) reply: Bytes,
-    /// What becomes of the connection.
     pub(crate) end: End,
-    /// Servers that do otherwise (`redis`, `redis-7.0`), and why ours does as it does.
+    /// Servers that behave differently (`redis`, `redis-7.0`), each with a description of the difference.
     pub(crate) unlike: Unlike,
 }
 
 pub(crate) type Unlike = &'static [(&'static str, &'static str)];
 
-/// What becomes of a connection.
+/// Expected state of the connection after a case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum End {
-    /// The next request is answered.
+    /// The connection stays usable.
     GoesOn,
     /// The server waits for the rest of a request.
     Waits,
-    /// The server closes it behind the reply.
+    /// The server closes the connection after the reply.
     Closes,
-    /// The server closes it at once: a reply before that may be lost.
+    /// The server closes the connection immediately, so pending replies may be lost.
     Severed,
 }
 
 impl Case {
-    /// The same, but these servers do otherwise.
+    /// Exempts the given servers from this case.
     fn unlike(self, unlike: Unlike) -> Case {
         Case { unlike, ..self }
     }
@@ -48,7 +46,7 @@ fn case(sent: impl Into<Bytes>, reply: impl Into<Bytes>, end: End) -> Case {
     }
 }
 
-/// The stream cannot be read any further: the server says why and closes.
+/// Returns a case in which the server replies with a protocol error and closes the connection.
 fn broken(sent: impl Into<Bytes>, reason: &str) -> Case {
     let reply = format!("-ERR Protocol error: {reason}\r\n");
     case(sent, reply.into_bytes(), End::Closes)
@@ -58,25 +56,25 @@ fn all_broken(sent: &'static [&'static [u8]], reason: &str) -> Vec<Case> {
     sent.iter().map(|sent| broken(*sent, reason)).collect()
 }
 
-/// A request that is answered as any other.
+/// Returns a case in which the server replies and keeps the connection open.
 fn answered(sent: impl Into<Bytes>, reply: &'static str) -> Case {
     case(sent, reply.as_bytes(), End::GoesOn)
 }
 
-/// A line and its answer, where the connection goes on.
+/// Builds cases that keep the connection open from pairs of inline command and reply.
 fn all_answered(lines: &[(&'static str, &'static str)]) -> Vec<Case> {
     let line =
         |(line, reply): &(&str, &'static str)| answered(format!("{line}\r\n").into_bytes(), reply);
     lines.iter().map(line).collect()
 }
 
-/// Words that no server knows as a command, and the argument `x`.
+/// Returns a case for an unknown command with the argument `x`.
 fn unknown(sent: impl Into<Bytes>, name: &str) -> Case {
     let reply = format!("-ERR unknown command '{name}', with args beginning with: 'x' \r\n");
     case(sent, reply.into_bytes(), End::GoesOn)
 }
 
-/// Longer than any line may be.
+/// Exceeds the maximum line length.
 const LONG: usize = 66_000;
 
 fn long(beginning: &str, filler: &str) -> Vec<u8> {
@@ -85,7 +83,7 @@ fn long(beginning: &str, filler: &str) -> Vec<u8> {
     bytes
 }
 
-/// To a server without a password.
+/// Returns the cases for a server without a password.
 pub(crate) fn open() -> Vec<Case> {
     [
         headers(),
@@ -130,7 +128,7 @@ fn headers() -> Vec<Case> {
         answered(&b"*-2\r\n"[..], ""),
         answered(&b"*-2147483649\r\n"[..], ""),
         case(&b"*2147483647\r\n"[..], &b""[..], End::Waits),
-        // More arguments than Redis once allowed; the next byte shows that they are awaited.
+        // Above Redis's former argument limit. The error for the next byte proves that the count was accepted.
         broken(&b"*1048577\r\nx\r\n"[..], "expected '$', got 'x'"),
         broken(&b"*2147483647\r\nx\r\n"[..], "expected '$', got 'x'"),
         broken(&b"*1\0\r\n"[..], "invalid multibulk length").unlike(HIDDEN_BY_NUL),
@@ -157,7 +155,7 @@ const WAITS_ON: Unlike = &[
     ("redis-8.10", "the same"),
 ];
 
-/// `$` lines and what follows them.
+/// Bulk lengths and payloads.
 fn lengths() -> Vec<Case> {
     let mut cases = all_broken(
         &[
@@ -198,7 +196,7 @@ fn lengths() -> Vec<Case> {
     cases
 }
 
-/// Lines of words.
+/// Inline commands.
 fn inline() -> Vec<Case> {
     let mut cases = all_broken(
         &[b"ECHO \"a\r\n", b"ECHO 'a\r\n", b"\"\r\n", b"'\r\n"],
@@ -245,9 +243,9 @@ const SPEAKS_OF_NO_ARGUMENTS: Unlike = &[
     ("valkey", "the same"),
 ];
 
-/// Types of RESP3, and requests inside of requests.
+/// RESP3 types and nested requests.
 fn types() -> Vec<Case> {
-    // Where an argument should be.
+    // In argument position.
     let inside = "*:+-%~_#,(=!>|P\r\n ".chars().map(|first| {
         let shown = if first.is_whitespace() { ' ' } else { first };
         broken(
@@ -256,7 +254,7 @@ fn types() -> Vec<Case> {
         )
     });
     let mut cases: Vec<Case> = inside.collect();
-    // Where a request should be every one is a line of words.
+    // At the start of a request, each is parsed as an inline command.
     for name in [
         "~1", ">1", "+PING", ":1", "$4", "$-1", "_", "#t", ",1.5", "(1", "=7", "!3", "|1", "%1",
     ] {
@@ -287,7 +285,7 @@ const CLIENT_HELLO: &[u8] = b"\x16\x03\x01\x00\xc8\x01\x00\x00\xc4\x03\x03\x8f\x
 /// A frame of Redis's cluster bus: MEET.
 const BUS_FRAME: &[u8] = b"RCmb\x00\x00\x08\xb0\x00\x01\x1a\x0a\x00\x02\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\r\n*1\r\n$4\r\nPING\r\n";
 
-/// What other protocols say first.
+/// The opening bytes of other protocols.
 fn protocols() -> Vec<Case> {
     let severed = |sent: &'static str, reply: &'static str| {
         case(sent.as_bytes(), reply.as_bytes(), End::Severed)
@@ -307,7 +305,7 @@ fn protocols() -> Vec<Case> {
             [BUS_FRAME, &[0; LONG][..]].concat(),
             "too big inline request",
         ),
-        // A browser that was told to send commands.
+        // Cross-protocol requests from a browser.
         severed(
             "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 20\r\n\r\nFLUSHALL\r\n",
             "",
@@ -398,7 +396,7 @@ fn hello() -> Vec<Case> {
     cases
 }
 
-/// Requests of no words, before and behind others (CVE-2026-27623).
+/// Empty requests before and after regular ones (CVE-2026-27623).
 fn empty() -> Vec<Case> {
     [
         "*1\r\n$4\r\nPING\r\n*0\r\n",
@@ -415,7 +413,7 @@ fn empty() -> Vec<Case> {
 
 const NO_AUTH: &str = "-NOAUTH Authentication required.\r\n";
 
-/// Of a refused AUTH.
+/// Servers that can drop the error reply to a failed AUTH.
 const LOSES: Unlike = &[
     (
         "redis-8.2",
@@ -425,7 +423,7 @@ const LOSES: Unlike = &[
     ("redis-8.10", "the same"),
 ];
 
-/// To a server whose password is `secret`, which nobody has said.
+/// Returns the cases for an unauthenticated client of a server whose password is `secret`.
 pub(crate) fn locked() -> Vec<Case> {
     let arguments = "unauthenticated multibulk length";
     let bulk = "unauthenticated bulk length";
@@ -491,7 +489,7 @@ pub(crate) fn locked() -> Vec<Case> {
     cases
 }
 
-/// To the same server: whoever has said the password may say more in the same breath.
+/// Returns cases which check that AUTH lifts the size limits for the rest of the same pipeline.
 pub(crate) fn unlocked() -> Vec<Case> {
     let auth = request(&[b"AUTH", b"secret"]);
     let many = request(&[&b"EXISTS"[..]; 12]);

@@ -1,4 +1,4 @@
-//! Many clients that each want little, or much that they never pay for.
+//! Many clients at once that send little, or declare large requests and never complete them.
 
 use std::io::Write;
 use std::net::{Shutdown, TcpStream};
@@ -10,17 +10,17 @@ use almandine_tests::sys;
 use crate::PASSWORD;
 use crate::siege::{MB, PATIENCE, Siege, request, reset, rest, send_all, skip};
 
-/// How many clients there are at a time, if the machine permits so many.
+/// Concurrent clients, if the open file limit allows.
 const CROWD: usize = 10_000;
-/// Files that the process of the tests has open beside the sockets of a crowd.
+/// File descriptors that the test process needs in addition to the client sockets.
 const OTHER_FILES: u64 = 1_000;
 const MANY_CLIENTS: &[&str] = &["--maxclients", "12000"];
-/// Bytes that a client may cost beside what it has sent: its actor, its session, its entry in the list of clients.
+/// Bytes allowed per client in addition to its input: actor, session and client list entry.
 const PER_CLIENT: u64 = 4 * 1024;
-/// What may remain of a crowd: freed, but not yet given back by the allocator.
+/// Freed memory that the allocator may retain after the clients disconnect.
 const REMAINS: u64 = 16 * MB;
 
-/// One crowd at a time, or they would want more files than the machine permits.
+/// Serializes these tests to stay within the open file limit. Returns the guard and the number of clients to use.
 fn crowd() -> (MutexGuard<'static, ()>, usize) {
     static ONE: Mutex<()> = Mutex::new(());
     static SIZE: OnceLock<usize> = OnceLock::new();
@@ -36,7 +36,7 @@ fn crowd() -> (MutexGuard<'static, ()>, usize) {
     (ONE.lock().unwrap_or_else(PoisonError::into_inner), *size)
 }
 
-/// A crowd of which everyone says `words` and then nothing more.
+/// Connects `size` clients that each send `bytes` and then stay idle.
 fn gather(siege: &Siege, size: usize, words: &[u8]) -> Vec<TcpStream> {
     let say = |_| {
         let mut stream = siege.connect();
@@ -98,7 +98,7 @@ fn strangers_who_announce_much_are_sent_away() {
     }
 }
 
-/// `HOSTILE_CONNECTS` says how many there are, for longer runs.
+/// Set `HOSTILE_CONNECTS` to the number of connections for a longer run.
 #[test]
 fn a_storm_of_connections_passes() {
     let (_turn, _) = crowd();
@@ -114,15 +114,15 @@ fn a_storm_of_connections_passes() {
             2 => drop(send_all(&mut stream, b"PING\r\n")),
             _ => drop(send_all(&mut stream, b"*3\r\n$3\r\nSET\r\n")),
         }
-        // A polite end would keep the port for a minute.
+        // A graceful close would hold the port in TIME_WAIT.
         reset(stream);
     }
     siege.is_lifted(REMAINS);
     assert!(wait_until(PATIENCE, || siege.node.open_files() <= files));
 }
 
-/// Twenty thousand leave no more than a thousand do: under io_uring many are served at a time, and the allocator keeps a part
-/// of what they held. Any leak of what was sent would be 200 MB.
+/// Under io_uring many connections are served at once and the allocator retains part of their buffers, the same for
+/// 20,000 as for 1,000. Leaking the input would cost 200 MB.
 const REMAINS_OF_MANY: u64 = 48 * MB;
 
 #[test]
@@ -182,7 +182,7 @@ fn slow_writers_cost_what_they_have_sent() {
     .concat();
     let crowd = gather(&siege, CLIENTS, &half);
     siege.ping();
-    // Room for twice as much is made ahead, so that long arguments are not moved too often.
+    // The buffer grows ahead to twice the received size, so that long arguments are rarely copied.
     let bound = CLIENTS as u64 * (3 * SENT as u64 + PER_CLIENT);
     assert!(siege.grown() <= bound, "{} KiB", siege.grown() >> 10);
     drop(crowd);

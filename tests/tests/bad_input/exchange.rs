@@ -1,4 +1,4 @@
-//! Plays cases against a server: at once, behind a good request, and cut at every byte.
+//! Runs each case against a server: in one write, after a valid request, and split at every byte.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -9,39 +9,40 @@ use almandine_tests::resp::Client;
 
 use crate::corpus::{Case, End};
 
-/// How long anything may take on a busy machine.
+/// Generous enough for a busy host.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
-/// Connections at a time.
+/// Number of concurrent connections.
 const CROWD: usize = 250;
-/// What has gone so wrong takes long to wait for.
+/// Stop after this many failures, because each may wait for a timeout.
 const ENOUGH: usize = 20;
-/// A case is cut at every byte if it has no more than these; else at so many places at both ends and some between.
+/// Cases up to this length are split at every byte. Longer ones are split near both ends and at a few offsets in
+/// between.
 const CUT_EVERYWHERE: usize = 200;
 const CUT_BETWEEN: usize = 10;
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
-/// One case in one form.
+/// One way of sending a case.
 struct Play<'a> {
     case: &'a Case,
-    /// Where the bytes are cut.
+    /// Offset at which the request is split into two writes.
     cut: usize,
-    /// What is sent before: PING or nothing.
+    /// Sent before the case: PING or nothing.
     before: &'static [u8],
 }
 
-/// A server and what PING answers there.
+/// A server under test and its expected PING replies.
 pub(crate) struct Stage<'a> {
     pub(crate) server: &'a Running,
-    /// A client that the server listens to.
+    /// An authenticated client.
     pub(crate) control: Client,
-    /// The answer before a case.
+    /// Reply to a PING before the case.
     pub(crate) before: &'static str,
-    /// The answer behind a case, where the connection goes on.
+    /// Reply to a PING after the case, if the connection stays open.
     pub(crate) behind: &'static str,
 }
 
-/// Plays every case in every form; returns what went wrong.
+/// Runs every variant of every case and returns the failures.
 pub(crate) fn play_all(mut stage: Stage<'_>, cases: &[Case]) -> Vec<String> {
     let identity = stage.server.identity_told_to(&mut stage.control);
     let mut plays = Vec::new();
@@ -50,7 +51,7 @@ pub(crate) fn play_all(mut stage: Stage<'_>, cases: &[Case]) -> Vec<String> {
         plays.push(play(0, b""));
         plays.push(play(0, PING));
         plays.push(play(0, b"PING\r\n"));
-        // From 8.8 on, Redis does not answer a protocol error in a request whose first line has come with an earlier read.
+        // Since 8.8, Redis sends no protocol error for a request whose first line arrived in an earlier read.
         if identity.family == "redis"
             && identity.version >= (8, 8)
             && matches!(case.end, End::Closes)
@@ -87,7 +88,7 @@ fn play(stage: &mut Stage<'_>, crowd: &[Play<'_>]) -> Vec<String> {
     for (talk, play) in talks.iter_mut().zip(crowd) {
         talk.say(&[play.before, &play.case.sent[..play.cut]].concat());
     }
-    // What has been sent before is read before this is answered, so the pieces are read apart.
+    // The server reads earlier input before it replies to this PING, so the two pieces arrive in separate reads.
     stage.pause();
     for (talk, play) in talks.iter_mut().zip(crowd) {
         talk.say(&play.case.sent[play.cut..]);
@@ -117,7 +118,7 @@ impl Stage<'_> {
     }
 }
 
-/// A connection that shows bytes.
+/// A connection that exchanges unparsed bytes.
 struct Talk(TcpStream);
 
 impl Talk {
@@ -132,7 +133,7 @@ impl Talk {
         Talk(open().expect("the server accepts connections"))
     }
 
-    /// Sends. The server may have closed already: then the end of the connection tells.
+    /// Ignores write errors: if the server has closed the connection, the next read reports it.
     fn say(&mut self, bytes: &[u8]) {
         let _ = self.0.write_all(bytes);
     }
@@ -165,7 +166,7 @@ impl Talk {
                 if !self.is_silent() {
                     return Err("says more, or has closed, instead of waiting".to_owned());
                 }
-                // To end is all that is left to say: then the server closes too, without a word.
+                // After a half-close the server must close too, without a reply.
                 self.0
                     .shutdown(Shutdown::Write)
                     .map_err(|error| error.to_string())?;
@@ -177,7 +178,7 @@ impl Talk {
         }
     }
 
-    /// Whether these are the next bytes.
+    /// Checks that the next bytes received are `expected`.
     fn hears(&mut self, expected: &[u8]) -> Result<(), String> {
         let mut heard = vec![0; expected.len()];
         let mut count = 0;
@@ -208,12 +209,11 @@ impl Talk {
         }
     }
 
-    /// All that comes until the server closes.
     fn rest(&mut self) -> Result<Vec<u8>, String> {
         let mut heard = Vec::new();
         match self.0.read_to_end(&mut heard) {
             Ok(_) => Ok(heard),
-            // It closed with bytes unread.
+            // The server closed with unread input.
             Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(heard),
             Err(error) => Err(format!("{error} after {:?}: does not close", show(&heard))),
         }
@@ -226,7 +226,7 @@ impl Talk {
     }
 }
 
-/// For people, not too long.
+/// Escapes and truncates bytes for display.
 fn show(bytes: &[u8]) -> String {
     let shown = bytes[..bytes.len().min(100)].escape_ascii().to_string();
     match bytes.len() {

@@ -1,4 +1,4 @@
-//! Single clients that want more than is good for the others.
+//! Single clients that use excessive memory.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -8,12 +8,12 @@ use almandine_tests::process::wait_until;
 use crate::PASSWORD;
 use crate::siege::{MB, PATIENCE, Siege, request, rest, send_all, skip};
 
-/// What may remain of a glutton: the 16 MiB that the node keeps free at hand, and pages that others use in part.
+/// Memory that may remain after a client leaves: the node's 16 MiB of cached free memory, plus partly used pages.
 const REMAINS: u64 = 32 * MB;
 
 const MILLION: usize = 1_000_000;
 
-/// Queues a million commands; the answers are read meanwhile.
+/// Queues a million commands in a transaction, reading the replies along the way.
 fn queue_a_million(stream: &mut TcpStream) {
     let few = request(&["PING"]).repeat(10_000);
     stream.write_all(b"MULTI\r\n").expect("the node listens");
@@ -115,7 +115,7 @@ fn a_slow_reader_within_its_limit_gets_everything() {
     siege.is_lifted(REMAINS);
 }
 
-/// Something always waits for it, but never much.
+/// The output buffer is never empty, but never large.
 #[test]
 fn a_reader_that_never_catches_up_costs_what_waits() {
     const AHEAD: usize = 16;
@@ -140,7 +140,7 @@ fn a_reader_that_never_catches_up_costs_what_waits() {
     siege.is_lifted(REMAINS);
 }
 
-/// Publishes until the listener is closed, at most `messages` of 64 KiB.
+/// Publishes up to `messages` messages of 64 KiB. Returns whether the subscriber was disconnected.
 fn flood(siege: &mut Siege, messages: usize) -> bool {
     let message = "x".repeat(64 * 1024);
     (0..messages).any(|_| {
@@ -169,7 +169,6 @@ fn a_listener_that_does_not_listen_is_closed_at_its_limit() {
     siege.is_lifted(REMAINS);
 }
 
-/// The soft limit: more than so much for longer than so many seconds.
 #[test]
 fn a_listener_that_stays_behind_too_long_is_closed() {
     let mut siege = Siege::lay(&["--client-output-buffer-limit", "pubsub 0 8mb 1"]);
@@ -185,7 +184,7 @@ fn a_listener_that_stays_behind_too_long_is_closed() {
 fn a_stranger_who_reads_nothing_is_closed_soon() {
     let mut siege = Siege::lay(&[PASSWORD, &["--threads", "1"]].concat());
     let mut stream = siege.connect();
-    // The system's buffers take some replies; then 64 KiB are the limit.
+    // The kernel buffers absorb some replies; beyond that the limit is 64 KiB.
     send_all(&mut stream, &b"PING\r\n".repeat(1_000_000));
     siege.is_lifted(REMAINS);
     assert_eq!(siege.info("client_output_buffer_limit_disconnections"), 1);

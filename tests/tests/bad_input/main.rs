@@ -1,13 +1,13 @@
-//! Bad input: every case gets the right error, keeps or closes the connection as Redis does, and leaves memory flat.
+//! Bad input: every case gets the right error, keeps or closes the connection as Redis does, and leaks no memory.
 //!
 //! ```text
-//!   corpus.rs     what is sent, what must be answered, what becomes of the connection
-//!   exchange.rs   plays it: at once, behind a good request, cut at every byte; with our node and with its peers
-//!   siege.rs      a node among hostile clients: what it holds before, meanwhile and afterwards
-//!   collisions.rs keys and strings that are chosen to have the same hash
-//!   crowds.rs     many clients that each want little, or much that they never pay for
-//!   gluttons.rs   single clients that want more than is good for the others
-//!   requests.rs   numbers at the limits, IDs that overflow, scripts that want everything, all at once
+//!   corpus.rs         malformed requests with the expected reply and connection state
+//!   runner.rs         runs the corpus against Almandine and the reference servers
+//!   fixture.rs        a node whose memory growth is tracked
+//!   collisions.rs     keys and strings chosen to have the same hash
+//!   many_clients.rs   many idle or slow clients at once
+//!   client_limits.rs  single clients that use excessive memory
+//!   requests.rs       extreme numbers, overflowing IDs and runaway scripts, run concurrently
 //! ```
 
 mod collisions;
@@ -25,7 +25,7 @@ use crate::exchange::Stage;
 
 const PASSWORD: &[&str] = &["--requirepass", "secret"];
 
-/// Everything that is asked of a server without a password, and of one with.
+/// Runs the corpus against one server without a password and one with.
 #[track_caller]
 fn plays_the_corpus(open: &Running, locked: &Running) {
     let friendly = Stage {
@@ -72,7 +72,7 @@ fn our_node_answers_the_corpus() {
     plays_the_corpus(&open, &locked);
 }
 
-/// What is expected is what Redis does.
+/// Validates the expectations against Redis.
 #[test]
 fn redis_answers_the_corpus_the_same() {
     if let Some(redis) = Server::redis_if_installed() {

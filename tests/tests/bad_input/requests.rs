@@ -1,5 +1,5 @@
-//! Requests that are well formed and mean harm: numbers at the limits, IDs that overflow, scripts that never end or want
-//! everything. Everything comes at once, and whoever means well is answered meanwhile.
+//! Well-formed but hostile requests: extreme numbers, overflowing IDs, and scripts that loop forever or exhaust memory.
+//! They run concurrently, and a regular client must still be served.
 
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
@@ -9,12 +9,12 @@ use almandine_tests::resp::{Client, Value};
 
 use crate::siege::{MB, PATIENCE, Siege};
 
-/// How long anybody may wait for an answer. It is a few milliseconds on a machine that has time.
+/// Maximum reply latency. On an idle host replies take a few milliseconds.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// What may remain, as of other gluttons, and the machine of the scripts.
+/// Memory that may remain afterwards: the allowance of `client_limits` plus the Lua VM.
 const REMAINS: u64 = 48 * MB;
 
-/// Something of each type to be asked about.
+/// Creates a key of each type.
 const KEYS: &[&str] = &[
     "SET string 0123456789",
     "SET number 9223372036854775807",
@@ -32,7 +32,7 @@ const KEYS: &[&str] = &[
     "VADD vectors VALUES 2 1 2 a",
 ];
 
-/// What `#` stands for: the ends of all kinds of integers, and what lies beyond them.
+/// Substitutes for `#`: values at and beyond the limits of each integer type.
 const NUMBERS: &[&str] = &[
     "-9223372036854775809",
     "-9223372036854775808",
@@ -150,7 +150,7 @@ const WITH_NUMBERS: &[&str] = &[
     "FUNCTION STATS #",
 ];
 
-/// The kinds of scripts that have broken servers, and those that would run for ever.
+/// Kinds of scripts that have crashed servers, and scripts that never finish.
 const SCRIPTS: &[&str] = &[
     "return string.rep('x', 2^31)",
     "return #string.rep('x', 1e9)",
@@ -201,7 +201,7 @@ const SCRIPTS: &[&str] = &[
     "error(setmetatable({}, {__tostring = function() while true do end end}))",
 ];
 
-/// Sends a request until the node has time for it: it must be answered.
+/// Sends a request, retrying while the reply is BUSY.
 fn ask(client: &mut Client, words: &[&str]) {
     loop {
         let reply = client.call(words);
@@ -218,7 +218,7 @@ fn connect(node: &Running) -> Client {
     client
 }
 
-/// All `#` are the same number, then each in turn is while the others are 1.
+/// Substitutes each number for all `#` at once, then for one `#` at a time with the rest set to 1.
 fn ask_about_numbers(node: &Running, lines: &[&str]) {
     let mut client = connect(node);
     for line in lines {
@@ -247,7 +247,7 @@ fn run_scripts(node: &Running) {
     }
 }
 
-/// The longest time that a client waited for an answer while `others` were served. It kills scripts that take long.
+/// Returns the worst latency that `client` sees until `workers` finish. Kills slow scripts meanwhile.
 fn longest_wait(client: &mut Client, others: &[ScopedJoinHandle<'_, ()>]) -> Duration {
     let mut longest = Duration::ZERO;
     while others.iter().any(|other| !other.is_finished()) {

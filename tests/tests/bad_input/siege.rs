@@ -1,4 +1,4 @@
-//! A node among hostile clients: what it holds before, meanwhile and afterwards.
+//! A node under hostile load, with checks of its memory growth.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -11,27 +11,27 @@ use almandine_tests::sys;
 
 use crate::authenticated;
 
-/// How long anything may take on a busy machine.
+/// Generous enough for a busy host.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) const MB: u64 = 1 << 20;
 
-/// Clients that come and go before the memory is measured: what the first of them leave behind is no leak.
+/// Clients that connect before the baseline is measured, so that one-time allocations do not count as leaks.
 const FIRST: usize = 200;
 
-/// See the module.
+/// A node and its baseline resident memory.
 pub(crate) struct Siege {
     pub(crate) node: TestNode,
-    /// A client that means well.
+    /// A well-behaved client.
     pub(crate) control: Client,
     before: u64,
 }
 
 impl Siege {
-    /// A node with these arguments.
+    /// Starts a node, warms it up and records its baseline memory.
     pub(crate) fn lay(args: &[&str]) -> Siege {
         let mut node = TestNode::start_with(args);
-        // A machine that permits fewer files: the crowds are smaller too.
+        // Logged on hosts with a low open file limit, where the tests also use fewer clients.
         node.announce("maxclients has been reduced");
         let is_locked = args.contains(&"--requirepass");
         let control = if is_locked {
@@ -55,7 +55,6 @@ impl Siege {
         siege
     }
 
-    /// A connection that says nothing yet.
     pub(crate) fn connect(&self) -> TcpStream {
         let stream = TcpStream::connect(self.node.address()).expect("the node accepts");
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
@@ -64,7 +63,7 @@ impl Siege {
         stream
     }
 
-    /// The client that means well is served.
+    /// Asserts that the control client is served.
     #[track_caller]
     pub(crate) fn ping(&mut self) {
         let reply = self
@@ -74,14 +73,14 @@ impl Siege {
         assert_eq!(reply.text().as_deref(), Some("PONG"));
     }
 
-    /// A request of the client that means well, which is not refused.
+    /// Runs a command on the control client and asserts that it succeeds.
     #[track_caller]
     pub(crate) fn order(&mut self, words: &[&str]) {
         let reply = self.control.call(words).expect("the node serves others");
         assert!(!reply.is_error(), "{words:?}: {reply:?}");
     }
 
-    /// A number of INFO.
+    /// Returns a numeric INFO field.
     pub(crate) fn info(&mut self, field: &str) -> u64 {
         let info = self
             .control
@@ -94,7 +93,7 @@ impl Siege {
             .unwrap_or_else(|| panic!("INFO has no {field}"))
     }
 
-    /// Waits until nobody else is connected.
+    /// Waits until only the control client is connected.
     #[track_caller]
     pub(crate) fn is_alone(&mut self) {
         let alone = wait_until(PATIENCE, || self.info("connected_clients") == 1);
@@ -105,12 +104,13 @@ impl Siege {
         );
     }
 
-    /// Bytes that the process holds beyond those before.
+    /// Returns the resident bytes above the baseline.
     pub(crate) fn grown(&self) -> u64 {
         self.node.resident_bytes().saturating_sub(self.before)
     }
 
-    /// The hostile clients are gone, the node serves, and it holds no more than `bound` bytes beyond those before.
+    /// Waits until the hostile clients are gone, the node replies, and its memory is within `bound` bytes of the
+    /// baseline.
     #[track_caller]
     pub(crate) fn is_lifted(&mut self, bound: u64) {
         self.is_alone();
@@ -135,7 +135,6 @@ impl Siege {
     }
 }
 
-/// Everything that comes until the server closes.
 #[track_caller]
 pub(crate) fn rest(stream: &mut TcpStream) -> Vec<u8> {
     let mut heard = Vec::new();
@@ -147,7 +146,7 @@ pub(crate) fn rest(stream: &mut TcpStream) -> Vec<u8> {
     heard
 }
 
-/// Sends until the server closes or everything is sent; whether it was all.
+/// Returns `false` if the server closed the connection before all bytes were sent.
 pub(crate) fn send_all(stream: &mut TcpStream, bytes: &[u8]) -> bool {
     match stream.write_all(bytes) {
         Ok(()) => true,
@@ -160,7 +159,7 @@ pub(crate) fn send_all(stream: &mut TcpStream, bytes: &[u8]) -> bool {
     }
 }
 
-/// Reads so many bytes and throws them away.
+/// Reads and discards `bytes` bytes.
 #[track_caller]
 pub(crate) fn skip(stream: &mut TcpStream, bytes: usize) {
     let mut buffer = vec![0; 64 * 1024];
@@ -177,7 +176,7 @@ pub(crate) fn skip(stream: &mut TcpStream, bytes: usize) {
     }
 }
 
-/// Ends a connection as a machine does that has lost its power and found it again.
+/// Closes the connection with a TCP RST.
 pub(crate) fn reset(stream: TcpStream) {
     sys::reset_on_close(stream.as_fd()).expect("a socket");
     drop(stream);

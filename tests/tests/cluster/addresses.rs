@@ -1,4 +1,4 @@
-//! Nodes that come back with other addresses, as containers do: the others find them, and clients are sent there.
+//! Nodes that restart with a new address, as containers do: peers find them and clients are redirected to them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -10,11 +10,11 @@ use almandine_tests::resp::{Client, Value};
 
 use crate::stage::{PATIENCE, replication, wait_for_links};
 
-/// Operators are promised this much without a step by hand; machines of tests may be busy.
+/// The promised time to recover without manual steps. Multiplied by `SLACK` for busy test hosts.
 const FOUND_WITHIN: Duration = Duration::from_secs(10);
 const BUSY: u32 = 2;
 
-/// Where a node is in its `life`th life. The harness reaches it at 127.0.0.1 all the time.
+/// Returns a node's IP address in the given incarnation. The harness always reaches it at 127.0.0.1.
 fn ip(number: usize, life: u8) -> String {
     format!("127.0.{}.{}", life + 1, number + 1)
 }
@@ -25,13 +25,13 @@ fn bound(number: usize, life: u8) -> Vec<String> {
         .to_vec()
 }
 
-/// Where others find a node.
+/// Returns the address under which peers know a node.
 fn place(cluster: &Cluster, number: usize, life: u8) -> String {
     let (port, bus) = (cluster.port(number), cluster.bus(number).port());
     format!("{}:{port}@{bus}", ip(number, life))
 }
 
-/// One primary, node 0, whose replicas are in sync; everybody knows everybody by addresses that will not last.
+/// Starts primary 0 with in-sync replicas, all at the addresses of their first incarnation.
 fn shard(replicas: usize) -> Cluster {
     let durable = ["--appendonly", "yes", "--ack-mode", "durable"];
     let mut cluster = Plan::new().args(&durable).start(0);
@@ -57,7 +57,7 @@ fn shard(replicas: usize) -> Cluster {
     cluster
 }
 
-/// Waits until every node shows each where it is in its life.
+/// Waits until every node reports the current address of every node.
 #[track_caller]
 fn are_at(cluster: &Cluster, lives: &[u8], since: Instant) -> Topology {
     let numbered = lives.iter().enumerate();
@@ -86,7 +86,7 @@ fn restart_at(cluster: &mut Cluster, number: usize, life: u8, more: &[&str]) {
     cluster.restart_with(number, &args).expect("it starts");
 }
 
-/// Where a node sends whoever asks for a key that it does not serve.
+/// Returns the address in a node's MOVED reply.
 fn sent_to(cluster: &Cluster, number: usize) -> String {
     let answer = cluster.call(number, "GET k").text().unwrap_or_default();
     answer.rsplit(' ').next().unwrap_or_default().to_owned()
@@ -103,7 +103,7 @@ fn a_node_that_comes_back_elsewhere_is_found_there() {
         are_at(&cluster, &lives, began);
         cluster.wait_until_ok();
     }
-    // Somebody else leads by now.
+    // Another node is primary by now.
     let leads = |number: &usize| replication(&cluster, *number, "role") == "master";
     let primary = (0..3).find(leads).expect("a primary");
     let replicas: Vec<usize> = (0..3).filter(|number| *number != primary).collect();
@@ -117,7 +117,7 @@ fn a_node_that_comes_back_elsewhere_is_found_there() {
     }
 }
 
-/// Writes numbers to a list at whoever leads, until it is told to end or its connection does; those that were acknowledged.
+/// Appends numbers to a list on node 0 until `stop` is set or a write fails. Returns the acknowledged numbers.
 fn write(cluster: &Cluster, is_over: &AtomicBool) -> Vec<i64> {
     let mut acknowledged = Vec::new();
     let mut client = Client::connect(cluster.node(0).address()).expect("a connection");
@@ -134,7 +134,7 @@ fn write(cluster: &Cluster, is_over: &AtomicBool) -> Vec<i64> {
     acknowledged
 }
 
-/// Nobody knows where anybody is but one, whom `cluster-seeds` names.
+/// The only valid address that the nodes know is the one in `cluster-seeds`.
 #[test]
 fn all_come_back_elsewhere_at_once_and_lose_nothing() {
     let mut cluster = shard(2);

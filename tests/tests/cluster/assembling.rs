@@ -1,11 +1,11 @@
-//! `cluster-primaries`: new nodes become a cluster without a command.
+//! `cluster-primaries`: new nodes form a cluster automatically.
 
 use almandine_tests::cluster::{Cluster, Plan, Topology};
 use almandine_tests::process::wait_until;
 
 use crate::stage::{PATIENCE, info, is_covered, wait_for_links};
 
-/// How others find a node.
+/// Returns the `cluster-seeds` entry for a node.
 fn seed(cluster: &Cluster, number: usize) -> String {
     let (place, bus) = (cluster.place(number), cluster.bus(number).port());
     format!("{place}@{bus}")
@@ -16,7 +16,7 @@ fn new_nodes_share_the_slots_and_follow_each_other() {
     let mut cluster = Plan::new().args(&["--cluster-primaries", "2"]).start(1);
     let first = seed(&cluster, 0);
     for _ in 1..4 {
-        // They know all who were started before them, and could begin with any.
+        // Each node lists all earlier nodes as seeds and may contact any of them first.
         let others: Vec<String> = (1..cluster.count())
             .map(|other| seed(&cluster, other))
             .collect();
@@ -53,7 +53,7 @@ fn a_node_with_keys_of_its_own_does_not_become_a_replica() {
     let other = cluster.add(&layout);
     let first = seed(&cluster, other);
     cluster.kill(0);
-    // It has forgotten its cluster, and kept its data.
+    // Restart without the cluster state, but with the data.
     let mut args = vec!["--clean-cluster-config", "yes", "--cluster-seeds", &first];
     args.extend(layout);
     cluster.restart_with(0, &args).expect("it starts");
@@ -66,7 +66,7 @@ fn a_node_with_keys_of_its_own_does_not_become_a_replica() {
     cluster.agreed_on("a primary with a replica", is_whole);
 }
 
-/// Whom the bus lets in, and whether the node is told to be new, is decided by what it knows at this moment.
+/// The membership recovered at startup determines which peers the bus accepts and whether the node counts as new.
 #[test]
 fn a_founder_that_starts_again_knows_its_members_at_once() {
     let mut cluster = Plan::new().start(2);

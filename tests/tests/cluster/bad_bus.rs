@@ -1,4 +1,4 @@
-//! What comes to the port between nodes and is not from a node of the cluster: it is dropped and counted, the node is unharmed.
+//! Cluster bus traffic from non-members is dropped and counted, and does not affect the node.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -15,10 +15,10 @@ use crate::stage::{PATIENCE, info, pair};
 const WRONG_SECRET: &str = "it has another cluster-secret";
 /// Bytes of a greeting: magic, version, node, nonce.
 const GREETING: usize = 4 + 1 + 20 + 32;
-/// Of a frame behind its length: version, kind, cluster, counter, tag.
+/// Bytes of a frame header after the length: version, kind, cluster, counter, tag.
 const HEADER: usize = 1 + 1 + 20 + 8 + 32;
 
-/// A field of INFO cluster that is a number; 0 if there is none.
+/// Returns a numeric field of INFO cluster, or 0 if it is absent.
 fn counted(cluster: &Cluster, number: usize, name: &str) -> u64 {
     let info = cluster
         .order(number, "INFO cluster")
@@ -27,7 +27,7 @@ fn counted(cluster: &Cluster, number: usize, name: &str) -> u64 {
     info_field(&info, name).map_or(0, |value| value.parse().expect("a number"))
 }
 
-/// Waits until so many were dropped for a reason.
+/// Waits until the drop counter for `reason` reaches `count`.
 #[track_caller]
 fn wait_for_drops(cluster: &Cluster, number: usize, reason: &str, count: u64) {
     let name = format!("cluster_bus_dropped_{reason}");
@@ -43,18 +43,18 @@ fn connect(bus: SocketAddr) -> TcpStream {
     stream
 }
 
-/// What a node says first, with a name that nobody has.
+/// Returns a greeting with a random node ID.
 fn greeting(rng: &mut Rng) -> Vec<u8> {
     let mut greeting = b"ALMB\x01".to_vec();
     greeting.extend((0..52).map(|_| rng.below(256) as u8));
     greeting
 }
 
-/// Sends these bytes and reads until the node has had enough. It may have before all is sent.
+/// Sends `bytes` and reads until the node closes the connection.
 #[track_caller]
 fn send(bus: SocketAddr, bytes: &[u8]) {
     let mut stream = connect(bus);
-    // The node closes as soon as it has seen enough: whatever error that is here, it is as good as the end.
+    // The node may close before everything is sent, so errors are expected.
     let _ = stream.write_all(bytes);
     let _ = stream.shutdown(Shutdown::Write);
     let mut said = Vec::new();
@@ -117,7 +117,7 @@ fn bytes_of_strangers_are_dropped_and_counted() {
         send(bus, &bytes);
     }
     wait_for_drops(&cluster, 0, "length", 4);
-    // Frames of the right form that are not made with the secret for this connection.
+    // Well-formed frames with an invalid authentication tag.
     for _ in 0..20 {
         let mut bytes = greeting(&mut rng);
         bytes.extend((HEADER as u32).to_be_bytes());
@@ -126,7 +126,7 @@ fn bytes_of_strangers_are_dropped_and_counted() {
         send(bus, &bytes);
     }
     wait_for_drops(&cluster, 0, "tag", 20);
-    // One that ends in the middle.
+    // A truncated frame.
     let mut bytes = greeting(&mut rng);
     bytes.extend((HEADER as u32).to_be_bytes());
     bytes.extend([1, 1, 2, 3]);
@@ -145,14 +145,14 @@ fn bytes_of_strangers_are_dropped_and_counted() {
     );
 }
 
-/// More connections than may wait to show who they are, none of which says anything.
+/// Opens more idle connections than the limit on unauthenticated ones.
 #[test]
 fn connections_that_say_nothing_do_not_keep_nodes_apart() {
     let cluster = pair(&[]);
     let silent: Vec<TcpStream> = (0..300).map(|_| connect(cluster.bus(0))).collect();
     wait_for_drops(&cluster, 0, "crowd", 1);
     assert_unharmed(&cluster, "beside");
-    // Half open: what has begun and does not go on ends after a while.
+    // An incomplete greeting times out.
     let mut half = connect(cluster.bus(1));
     half.write_all(b"ALMB").expect("it is read");
     wait_for_drops(&cluster, 1, "silence", 1);
@@ -198,7 +198,7 @@ fn clusters_with_a_common_slot_stay_apart() {
     assert!(know_one(), "{}", cluster.logs());
 }
 
-/// Between two nodes somebody who writes down what one says to the other.
+/// A proxy that records the bytes that one node sends to another.
 struct Recorder {
     address: SocketAddr,
     target: Arc<OnceLock<SocketAddr>>,
@@ -206,7 +206,7 @@ struct Recorder {
 }
 
 impl Recorder {
-    /// Listens; connects whoever comes once it knows where to.
+    /// Starts listening. `target` must be set before the first connection.
     fn new() -> Recorder {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let recorder = Recorder {
@@ -251,7 +251,7 @@ fn what_was_said_once_is_nothing_the_second_time() {
     let mut cluster = Plan::new().start(1);
     cluster.announce(WRONG_SECRET);
     cluster.add(&["--cluster-announce-bus-port", &bus_port.to_string()]);
-    // Nobody dials before the meeting.
+    // No node connects before CLUSTER MEET.
     let _ = recorder.target.set(cluster.bus(1));
     let line = format!("CLUSTER MEET 127.0.0.1 {} {bus_port}", cluster.port(1));
     cluster.order(0, &line);
@@ -274,7 +274,7 @@ fn what_was_said_once_is_nothing_the_second_time() {
     assert_eq!(cluster.agreed(), before);
 }
 
-/// A node that has lost its directory comes back at its old place under a new name.
+/// A node that has lost its metadata store restarts at its old address with a new ID.
 #[test]
 fn another_node_at_a_known_place_is_no_member() {
     let mut cluster = Plan::new().start(3);

@@ -1,4 +1,4 @@
-//! Nodes are brought together by CLUSTER commands.
+//! Building a cluster manually with CLUSTER commands.
 
 use almandine_tests::cluster::{Cluster, Plan};
 use almandine_tests::process::wait_until;
@@ -6,7 +6,7 @@ use almandine_tests::resp::Value;
 
 use crate::stage::{PATIENCE, assert_alone, error, info, is_covered, pair, replication};
 
-/// The way that most guides describe, command by command.
+/// Follows the command sequence that most guides describe.
 #[test]
 fn one_primary_and_one_replica() {
     let cluster = Plan::new().start(2);
@@ -73,12 +73,12 @@ fn a_replica_reads_for_those_who_say_so_and_shows_all_others_the_way() {
     }
     assert_eq!(replica.line("READWRITE").unwrap(), Value::ok());
     assert_eq!(replica.line("GET foo").unwrap(), moved);
-    // A transaction is shown the way when its commands are queued, and is given up.
+    // A redirect while queueing aborts the transaction.
     assert_eq!(replica.line("MULTI").unwrap(), Value::ok());
     assert_eq!(replica.line("GET foo").unwrap(), moved);
     let given_up = error("EXECABORT Transaction discarded because of previous errors.");
     assert_eq!(replica.line("EXEC").unwrap(), given_up);
-    // What has no keys is answered by whoever is asked.
+    // Any node serves commands without keys.
     assert_eq!(
         replica.line("CLUSTER KEYSLOT foo").unwrap(),
         Value::Integer(12182)
@@ -103,7 +103,7 @@ fn three_primaries_show_each_others_slots() {
         assert_eq!(slots, &[range.replace(' ', "-")], "{topology:?}");
     }
     cluster.wait_until_ok();
-    // Each key is taken by one node, the others name it.
+    // One node accepts each key and the other nodes redirect to it.
     for (key, slot, owner) in [("b", 3300, 0), ("c", 7365, 1), ("a", 15495, 2)] {
         for number in 0..3 {
             let answer = cluster.call(number, &format!("SET {key} {number}"));
@@ -129,7 +129,7 @@ fn nodes_that_are_named_as_seeds_come_together_by_themselves() {
     cluster.agreed_on("three nodes", |topology| topology.nodes.len() == 3);
 }
 
-/// A key that is moved by hand, with the commands that redis-cli uses too.
+/// Migrates a slot manually, with the commands that redis-cli uses.
 #[test]
 fn a_slot_moves_with_its_keys() {
     let cluster = Plan::new().start(2);
@@ -145,7 +145,7 @@ fn a_slot_moves_with_its_keys() {
     cluster.order(0, &format!("CLUSTER SETSLOT 12182 MIGRATING {b}"));
     assert_eq!(cluster.open_slots(0), [format!("[12182->-{b}]")]);
     assert_eq!(cluster.open_slots(1), [format!("[12182-<-{a}]")]);
-    // What is not here may be there already; whoever has asked there says so.
+    // A missing key may have been migrated already. The target serves it only after ASKING.
     let ask = error(format!("ASK 12182 {}", cluster.place(1)));
     assert_eq!(cluster.call(0, "GET {foo}new"), ask);
     let moved = error(format!("MOVED 12182 {}", cluster.place(0)));
@@ -183,7 +183,8 @@ fn a_slot_moves_with_its_keys() {
     assert!(cluster.open_slots(0).is_empty() && cluster.open_slots(1).is_empty());
 }
 
-/// Tools forget a node everywhere before they reset it. It may know by then that it is out, and have been started again.
+/// Tools run CLUSTER FORGET everywhere before CLUSTER RESET. By then the node may have learned of its removal and
+/// restarted.
 #[test]
 fn a_replica_that_was_forgotten_is_reset_with_the_copy_it_has() {
     let mut cluster = pair(&[]);
@@ -205,7 +206,7 @@ fn a_replica_that_was_forgotten_is_reset_with_the_copy_it_has() {
     cluster.kill(1);
     cluster.restart(1).expect("a start");
     leads_alone(&cluster);
-    // Nothing is thrown away before somebody says so.
+    // The data is kept until the explicit reset.
     assert_eq!(keys(&cluster, 1), Value::Integer(100));
     assert_eq!(cluster.call(1, "CLUSTER RESET SOFT"), Value::ok());
     assert_eq!(keys(&cluster, 1), Value::Integer(0));

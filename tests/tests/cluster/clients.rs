@@ -1,4 +1,4 @@
-//! Programs that we did not write find their way through a cluster: redis-cli -c, redis-py, ioredis, redis-benchmark.
+//! Third-party clients against a cluster: redis-cli -c, redis-py, ioredis, redis-benchmark.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use almandine_tests::resp::Value;
 
 use crate::stage::{PATIENCE, wait_for_links};
 
-/// Three primaries; with `replicas` each has one.
+/// Starts three primaries, each with one replica if `replicas` is set.
 pub(crate) fn spread(replicas: bool) -> Cluster {
     let cluster = Plan::new().start(if replicas { 6 } else { 3 });
     for (number, range) in ["0 5460", "5461 10922", "10923 16383"].iter().enumerate() {
@@ -34,7 +34,7 @@ pub(crate) fn spread(replicas: bool) -> Cluster {
     cluster
 }
 
-/// A run of a tool that ends well.
+/// Runs a tool, asserts that it succeeds and returns its output.
 #[track_caller]
 fn run(cluster: &Cluster, tool: Tool, input: &[u8]) -> String {
     let run = tool.run(input);
@@ -43,10 +43,10 @@ fn run(cluster: &Cluster, tool: Tool, input: &[u8]) -> String {
     run.out
 }
 
-/// Three primaries with a replica each; all nodes show all of them to clients.
+/// Starts three primaries with a replica each, and waits until CLUSTER SLOTS lists them all on every node.
 fn spread_and_shown() -> Cluster {
     let cluster = spread(true);
-    // A replica is shown to clients once it has something.
+    // A replica is listed once it has data.
     cluster.fill("k", 0..100);
     let are_shown = wait_until(PATIENCE, || {
         (0..6).all(|number| {
@@ -85,7 +85,7 @@ fn ioredis_finds_its_way() {
     eprint!("{out}");
 }
 
-/// What a script calls stands in the same place of memory, one command after the other: each key has a hash of its own.
+/// Successive `redis.call`s reuse one argument buffer, so the hash of one key must not be reused for the next.
 #[test]
 fn a_script_finds_every_key_of_its_slot() {
     let cluster = Plan::new().start(1);
@@ -101,7 +101,7 @@ fn a_script_finds_every_key_of_its_slot() {
     }
 }
 
-/// Runs files of `data/programs` in JavaScript, told that they find a cluster.
+/// Runs JavaScript programs from `data/programs` in cluster mode.
 #[track_caller]
 fn programs_work(package: &str, files: &[&str]) {
     let Some(node) = Tool::node_with(package) else {
@@ -131,7 +131,7 @@ fn locks_and_consumer_groups_work_in_a_cluster() {
     programs_work("ioredis", &["laravel_locks.js", "consumer_group.js"]);
 }
 
-/// Without the lines by which redis-cli says that it goes elsewhere.
+/// Removes redis-cli's redirect notices from its output.
 fn undirected(out: &str) -> String {
     let lines = out.split_inclusive('\n');
     lines
@@ -156,7 +156,7 @@ fn redis_cli_follows_where_it_is_shown_to() {
     let sizes = (0..3).map(|number| cluster.order(number, "DBSIZE").integer());
     let sizes: Vec<i64> = sizes.map(|size| size.expect("a number")).collect();
     assert!(sizes.iter().sum::<i64>() == 200 && sizes.iter().all(|size| *size > 0));
-    // A slot on its way: half is asked for at the new place.
+    // During a slot migration, missing keys get an ASK redirect.
     let slot = 3300;
     let [from, to] = [0, 1].map(|number| cluster.id(number));
     cluster.order(0, "SET b here");
@@ -214,7 +214,7 @@ fn redis_benchmark_loads_all_nodes() {
     }
 }
 
-/// Requests of one pipeline for several nodes: each is answered by itself.
+/// In a pipeline that spans several nodes, each request is executed or redirected individually.
 #[test]
 fn a_pipeline_is_answered_one_by_one() {
     let cluster = spread(false);
@@ -244,7 +244,7 @@ fn a_transaction_has_keys_of_one_slot() {
     let mut client = cluster.client(0);
     let mut says = |line: &str| client.line(line).unwrap();
     let queued = Value::Simple(b"QUEUED".to_vec());
-    // `b` is in slot 3300, of the first node.
+    // `b` is in slot 3300, which node 0 owns.
     assert_eq!(says("MULTI"), Value::ok());
     assert_eq!(says("SET {b}1 x"), queued);
     assert_eq!(says("GET {b}1"), queued);

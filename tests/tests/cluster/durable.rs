@@ -10,7 +10,7 @@ use crate::stage::{PATIENCE, error, pair, replication};
 
 const UNCERTAIN: &str =
     "UNCERTAIN The replicas in sync have not confirmed this: what was written may be kept or lost.";
-/// Long for a reply that is there.
+/// Long enough for a reply to arrive unless it is being held back.
 const LONG: Duration = Duration::from_millis(300);
 
 /// A primary, node 0, with two replicas that are in sync.
@@ -90,7 +90,7 @@ fn what_nobody_confirms_is_uncertain_and_the_client_goes_on() {
     cluster.freeze(2);
     let lines = ["SET k 2", "GET k", "MULTI", "INCR k", "EXEC"];
     let requests: Vec<Vec<&str>> = lines.iter().map(|line| line.split(' ').collect()).collect();
-    // One write, one read, one answer for all: what is read alone, MULTI for one, need not wait.
+    // The pipeline is read as one batch, so all its replies fail together. MULTI on its own would not have to wait.
     let answers = client.pipeline(&requests).expect("answers");
     assert_eq!(answers, vec![error(UNCERTAIN); lines.len()]);
     assert_eq!(client.line("PING").unwrap(), pong());
@@ -113,14 +113,14 @@ fn nobody_sees_what_may_be_lost_yet() {
     assert!(!wait_until(LONG, || writer.has_news()));
     reader.send(&["GET", "k"]).expect("sent");
     assert!(!wait_until(LONG, || reader.has_news()));
-    // Whoever asks for no key is not concerned.
+    // Commands without keys are not delayed.
     assert_eq!(other.line("PING").unwrap(), pong());
     cluster.thaw(1);
     assert_eq!(writer.receive().unwrap(), Value::ok());
     assert_eq!(reader.receive().unwrap(), Value::bulk("new"));
 }
 
-/// Two nodes decide nothing without each other, unless an operator does.
+/// One of two nodes has no quorum, so an operator must intervene.
 #[test]
 fn a_primary_whose_only_replica_is_gone_goes_on_when_it_is_told_to() {
     let args = [

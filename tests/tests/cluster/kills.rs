@@ -1,4 +1,5 @@
-//! Some kills while the topology changes; `cargo run --release -p almandine-tests -- cluster-kills` plays hundreds.
+//! Kills nodes a few times during topology changes. `cargo run --release -p almandine-tests -- cluster-kills` runs
+//! hundreds.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -22,7 +23,7 @@ fn a_topology_outlives_its_processes() {
     assert!(report.acknowledged > TIMES as u64, "{report}");
 }
 
-/// All epochs are those of the one shard: to raise them changes nothing, and is decided all the same.
+/// With a single shard, bumping the epoch changes nothing but must still be committed.
 #[test]
 fn a_cluster_of_one_shard_settles() {
     let cluster = shard(1, &[]);

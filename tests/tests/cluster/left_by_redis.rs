@@ -1,4 +1,5 @@
-//! The program of a Redis cluster is replaced by ours, and everything else stays: directories, ports, parameters.
+//! In-place migration: the binaries of a Redis cluster are replaced with Almandine, keeping directories, ports and
+//! parameters.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -10,10 +11,10 @@ use crate::stage::{PATIENCE, error, is_covered, wait_for_links};
 
 const SIGTERM: i32 = 15;
 const KEYS: usize = 2000;
-/// As long as nodes are missing nobody goes on; for so long it is looked at.
+/// How long to verify that migrated nodes do not serve while other nodes are missing.
 const A_WHILE: Duration = Duration::from_secs(2);
 
-/// Three primaries with a replica each, all of them `server`, with keys.
+/// Starts a populated cluster of `server` processes: three primaries with a replica each.
 fn cluster_of(server: Server) -> Option<Cluster> {
     let tool = Tool::if_installed("redis-cli")?;
     let args = ["--appendonly", "yes", "--cluster-node-timeout", "2000"];
@@ -38,7 +39,7 @@ fn cluster_of(server: Server) -> Option<Cluster> {
         topology.replicas().count() == 3
     });
     cluster.wait_until_ok();
-    // After its full copy a replica writes its first append-only file, and Redis ignores SIGTERM until that is done.
+    // After a full resync a replica writes its first AOF, and Redis ignores SIGTERM until that is done.
     let is_settled = |number| {
         let info = cluster.call(number, "INFO").text().unwrap_or_default();
         info.contains("aof_enabled:1")
@@ -57,7 +58,7 @@ fn stop(cluster: &mut Cluster, number: usize) {
     cluster.wait_for_end(number);
 }
 
-/// Whom each node follows, and what it owns.
+/// Returns the ID, primary and slots of each node.
 fn places(topology: &Topology) -> Vec<(String, Option<String>, Vec<String>)> {
     let nodes = topology.nodes.iter();
     let places = nodes.map(|(id, place)| (id.clone(), place.primary.clone(), place.slots.clone()));
@@ -85,7 +86,7 @@ fn a_redis_cluster_goes_on_when_all_its_programs_are_replaced() {
         };
         let before = cluster.agreed();
         let ids: Vec<String> = (0..6).map(|number| cluster.id(number)).collect();
-        // Replicas first: however slowly the others end, nobody is left to take their place.
+        // Stop the replicas first, so that no failover can happen while the primaries stop.
         let mut order: Vec<usize> = (0..6).collect();
         order.sort_by_key(|number| !before.nodes[&ids[*number]].is("slave"));
         for number in order {
@@ -106,7 +107,8 @@ fn a_redis_cluster_goes_on_when_all_its_programs_are_replaced() {
         );
         let kept = fs::read(cluster.dir(0).path("nodes.conf.redis"));
         assert_eq!(kept.expect("a copy"), theirs);
-        // What it was is not looked at again. Whoever leads is replaced when its process ends, if its replica is there.
+        // The Redis topology is not imported a second time. Restarting a primary causes a failover if its replica is
+        // up.
         cluster.announce("The shard is left without a primary");
         for number in 0..6 {
             cluster.restart(number).expect("it starts");
@@ -118,7 +120,7 @@ fn a_redis_cluster_goes_on_when_all_its_programs_are_replaced() {
     }
 }
 
-/// First the replicas, then the primaries: clients are served until the first of those ends.
+/// Migrates the replicas first. Clients are served until the first primary stops.
 #[test]
 fn nobody_serves_while_others_may_be_at_work_as_redis() {
     let Some(server) = Server::redis_if_installed() else {
@@ -139,7 +141,7 @@ fn nobody_serves_while_others_may_be_at_work_as_redis() {
     }
     let file = cluster.dir(replicas[0]).path("nodes.conf");
     let theirs = fs::read(&file).expect("a file");
-    // Redis goes on without them, and they wait.
+    // Redis keeps serving while the migrated nodes wait.
     let waits = !wait_until(A_WHILE, || {
         let answer = cluster
             .call(replicas[0], "GET k:1")
@@ -169,7 +171,7 @@ fn nobody_serves_while_others_may_be_at_work_as_redis() {
     goes_on(&cluster, &before, began);
 }
 
-/// Redis reads the copy that we write for people, so an operator can go back, and come again.
+/// Redis can read the `nodes.conf` that Almandine exports, so an operator can roll back and migrate again.
 #[test]
 fn redis_can_be_started_with_our_copy() {
     let Some(redis) = Server::redis_if_installed() else {
@@ -191,7 +193,7 @@ fn redis_can_be_started_with_our_copy() {
     assert_eq!(cluster.id(0), id);
     let topology = cluster.agreed();
     assert!(is_covered(&topology), "{topology:?}");
-    // It goes on without us: what our node remembers is out of date then.
+    // Advance the epoch under Redis, which makes the metadata store stale.
     cluster.order(0, "CLUSTER SAVECONFIG");
     stop(&mut cluster, 0);
     let text = fs::read_to_string(&file).expect("a file");

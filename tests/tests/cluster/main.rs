@@ -1,21 +1,21 @@
-//! A cluster of real processes, as its operators and its clients meet it.
+//! Cluster mode with real processes, as seen by operators and clients.
 //!
 //! ```text
-//!   addresses.rs   nodes come back with other addresses
-//!   assembling.rs  new clusters that take their form by themselves
-//!   bad_bus.rs     what comes to the port between nodes and is not from a node
-//!   by_hand.rs     nodes are brought together by CLUSTER commands
-//!   clients.rs     redis-cli -c, redis-py, ioredis, redis-benchmark; pipelines and transactions
-//!   durable.rs     nodes that wait for their replicas before they acknowledge
-//!   kills.rs       nodes are killed while the topology changes
-//!   left_by_redis.rs  the program of a Redis cluster is replaced
-//!   quarantine.rs  what only a deposed primary had
-//!   operators.rs   SHUTDOWN, CLUSTER FAILOVER in all its forms, and what is shown of it
-//!   redis_cli.rs   redis-cli --cluster ...
-//!   redis_rs.rs    the client library of Rust
-//!   scan.rs        CLUSTERSCAN
-//!   shards.rs      nodes with several shards are nodes like others
-//!   shards_of_others.rs  what they give each other, and themselves after a restart
+//!   addresses.rs        nodes that restart with new addresses
+//!   bad_bus.rs          invalid traffic on the cluster bus
+//!   bootstrap.rs        automatic cluster formation
+//!   clients.rs          redis-cli -c, redis-py, ioredis, redis-benchmark; pipelines and transactions
+//!   durable.rs          ack-mode durable
+//!   kills.rs            nodes killed during topology changes
+//!   manual_setup.rs     building a cluster with CLUSTER commands
+//!   operators.rs        SHUTDOWN, all forms of CLUSTER FAILOVER, and how they are reported
+//!   quarantine.rs       unreplicated writes of a demoted primary
+//!   redis_cli.rs        redis-cli --cluster ...
+//!   redis_migration.rs  in-place migration from a Redis cluster
+//!   redis_rs.rs         the redis crate
+//!   scan.rs             CLUSTERSCAN
+//!   shards.rs           commands on nodes with several shards
+//!   shards_replication.rs  replication and restarts of nodes with several shards
 //! ```
 
 mod addresses;

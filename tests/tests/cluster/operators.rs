@@ -1,4 +1,4 @@
-//! What operators do to a cluster: nodes end in order, primaries are replaced, and everybody can see what has happened.
+//! Operator actions: graceful shutdown, manual failover, and how they are reported.
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -14,15 +14,15 @@ use crate::stage::{PATIENCE, error, info, replication, shard, wait_for_links};
 
 const SIGTERM: i32 = 15;
 const WRITERS: usize = 4;
-/// Writes of all before and after something happens.
+/// Total writes to wait for before and after an event.
 const WRITES: u64 = 500;
 
-/// What all writers have come to.
+/// State shared by all writers.
 #[derive(Default)]
 struct Load {
     acknowledged: AtomicU64,
     is_over: AtomicBool,
-    /// Answers other than MOVED.
+    /// Errors other than MOVED.
     errors: Mutex<Vec<String>>,
 }
 
@@ -32,15 +32,14 @@ impl Load {
     }
 }
 
-/// What one writer has seen.
 #[derive(Debug, Default)]
 struct Seen {
     acknowledged: Vec<u64>,
-    /// The longest time between two answers.
+    /// The longest time between two acknowledgements.
     gap: Duration,
 }
 
-/// Pushes numbers to a list, wherever it is, until it is over.
+/// Appends numbers to a list, following redirects, until stopped.
 fn write(list: &str, mut target: SocketAddr, load: &Load) -> Seen {
     let mut seen = Seen::default();
     let mut client = Client::connect(target).expect("a connection");
@@ -84,7 +83,7 @@ fn wait_for_writes(load: &Load) {
     assert!(is_over, "writes do not go on");
 }
 
-/// Whoever says of itself that it leads.
+/// Waits until exactly one node reports that it is primary, and returns it.
 #[track_caller]
 fn primary(cluster: &Cluster) -> usize {
     let mut found = Vec::new();
@@ -132,7 +131,7 @@ fn a_primary_that_is_told_to_end_hands_over_first() {
             .map(|value| value.text().unwrap().parse::<u64>().unwrap());
         assert_eq!(numbers.collect::<Vec<u64>>(), seen.acknowledged, "{list}");
     }
-    // It was decided once, without anybody being found failed.
+    // Exactly one promotion was committed, and no node was marked as failed.
     let after: u64 = info(&cluster, now, "cluster_current_epoch")
         .parse()
         .unwrap();
@@ -149,10 +148,10 @@ fn a_primary_that_is_told_to_end_hands_over_first() {
     wait_for_links(&cluster, &[0]);
 }
 
-/// What every node that runs says of the last failover.
+/// Asserts that every running node reports the given last failover.
 #[track_caller]
 fn is_told_everywhere(cluster: &Cluster, cause: &str, from: &str, to: usize) {
-    // The others may not have heard of it yet.
+    // Read the epoch from the new primary, because the other nodes may lag.
     let epoch = info(cluster, to, "cluster_current_epoch");
     let to = cluster.id(to);
     for number in cluster.running() {
@@ -314,7 +313,7 @@ fn a_planned_failover_is_called_off() {
         assert_eq!(cluster.call(number, "CLUSTER FAILOVER ABORT"), none);
     }
     let mut asking = cluster.client(1);
-    // It cannot pause while it stands still.
+    // A frozen primary cannot pause writes, so the switchover waits.
     cluster.node(0).freeze();
     asking.send(&["CLUSTER", "FAILOVER"]).unwrap();
     let waits = || replication(&cluster, 1, "master_failover_state") == "waiting-for-sync";

@@ -1,4 +1,5 @@
-//! A primary has acknowledged what no replica has, and is deposed: that is set aside when it returns, and not part of the data.
+//! When a demoted primary rejoins, writes that it acknowledged but never replicated are moved from its dataset to
+//! quarantine.
 
 use almandine_tests::cluster::{Cluster, Plan, Topology};
 use almandine_tests::process::{Directory, Running, Server, Start, wait_until};
@@ -6,12 +7,12 @@ use almandine_tests::resp::Value;
 
 use crate::stage::{PATIENCE, pair, wait_for_links};
 
-/// From now on replicas get nothing.
+/// Freezes the replicas and disconnects them from node 0.
 fn freeze(cluster: &mut Cluster, replicas: &[usize]) {
     for replica in replicas {
         cluster.freeze(*replica);
     }
-    // What is in the buffers of a connection would arrive all the same.
+    // Otherwise writes would still reach them through the socket buffers.
     cluster.order(0, "CLIENT KILL TYPE replica");
     let info = || {
         cluster
@@ -23,7 +24,7 @@ fn freeze(cluster: &mut Cluster, replicas: &[usize]) {
     assert!(are_gone, "{}", info());
 }
 
-/// What the primary has alone.
+/// Writes that no replica receives.
 const WRITES: [&str; 3] = ["SET only-here 1", "RPUSH list a b", "DEL shared"];
 
 fn written(cluster: &Cluster) -> bool {
@@ -34,7 +35,7 @@ fn words(line: &str) -> Value {
     Value::Array(line.split(' ').map(Value::bulk).collect())
 }
 
-/// The only file of node 0.
+/// Returns the description of node 0's only quarantine file.
 fn file(cluster: &Cluster) -> Vec<Value> {
     let files = cluster.order(0, "CLUSTER QUARANTINE LIST").elements();
     let mut files = files.expect("an array");
@@ -47,7 +48,7 @@ fn field(file: &[Value], name: &str) -> Value {
     file[at.expect(name) + 1].clone()
 }
 
-/// The writes are set aside, with their places in the stream, and nothing of them is part of the data.
+/// Asserts that the writes are quarantined with their offsets and are absent from the dataset.
 #[track_caller]
 fn expect_set_aside(cluster: &Cluster, primary: usize) {
     let file = file(cluster);
@@ -63,7 +64,7 @@ fn expect_set_aside(cluster: &Cluster, primary: usize) {
     assert_eq!(number("bytes"), bytes.len() as i64);
     let shown = |more: &str| cluster.order(0, &format!("CLUSTER QUARANTINE SHOW {name}{more}"));
     let all = shown("").elements().expect("an array");
-    // The stream names its database first, if nobody has followed it before.
+    // The stream may start with a SELECT.
     let writes: Vec<Value> = WRITES.iter().map(|line| words(line)).collect();
     let changing = all.iter().filter(|request| **request != words("SELECT 0"));
     assert_eq!(changing.cloned().collect::<Vec<_>>(), writes);
@@ -90,7 +91,7 @@ fn expect_same(cluster: &Cluster, primary: usize) {
     assert!(is_same, "the data differ\n{}", cluster.logs());
 }
 
-/// Node 0 is back and follows `primary`.
+/// Waits until node 0 has rejoined as a replica of `primary`.
 #[track_caller]
 fn wait_for_return(cluster: &Cluster, primary: usize) {
     let id = cluster.id(primary);
@@ -101,7 +102,7 @@ fn wait_for_return(cluster: &Cluster, primary: usize) {
     wait_for_links(cluster, &[0]);
 }
 
-/// All nodes see so many vote.
+/// Waits until every node reports `count` voters.
 #[track_caller]
 fn wait_for_voters(cluster: &Cluster, count: usize) {
     let voters = |number| {
@@ -120,7 +121,8 @@ fn wait_for_voters(cluster: &Cluster, count: usize) {
     assert!(do_vote, "not all vote\n{}", cluster.logs());
 }
 
-/// Writes what node 0 and so many replicas have in common. WAIT covers only the writes of its own connection.
+/// Writes a key on node 0 and waits for `replicas` acknowledgements. WAIT covers only writes made on the same
+/// connection.
 #[track_caller]
 fn share(cluster: &Cluster, replicas: i64) {
     let mut client = cluster.client(0);
@@ -226,7 +228,7 @@ fn what_a_killed_primary_had_alone_is_set_aside_after_an_automatic_failover() {
         cluster.order(replica, &format!("CLUSTER REPLICATE {primary}"));
     }
     let are_replicas = |topology: &Topology| topology.replicas().count() == 2;
-    // A busy machine may take the lease from a primary before it has written: then nothing was, and it is tried again.
+    // On a busy host the primary's lease may expire before it writes. Retry in that case.
     loop {
         cluster.agreed_on("two replicas", are_replicas);
         wait_for_links(&cluster, &[1, 2]);

@@ -1,4 +1,4 @@
-//! `redis-cli --cluster`: what it does to a cluster succeeds, and no key is lost on the way.
+//! `redis-cli --cluster` subcommands succeed and lose no keys.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -11,10 +11,10 @@ use almandine_tests::resp::Value;
 use crate::stage::{PATIENCE, assert_alone, is_covered, wait_for_links};
 
 const KEYS: usize = 3000;
-/// One by one, with requests of their own.
+/// Small because redis-cli imports keys one request at a time.
 const IMPORTED: usize = 100;
 
-/// What redis-cli prints when all goes well. When it asks, the answer is yes.
+/// Runs `redis-cli --cluster`, confirming its prompt. Asserts success and returns the output.
 #[track_caller]
 fn cli(cluster: &Cluster, cli: &Tool, args: &[&str]) -> String {
     let run = cli.clone().args(["--cluster"]).args(args).run(b"yes\n");
@@ -41,7 +41,7 @@ const WELL: [&str; 2] = [
     "[OK] All 16384 slots covered.",
 ];
 
-/// So many nodes that redis-cli has made a cluster of.
+/// Starts `count` nodes and joins them with `redis-cli --cluster create`.
 fn create(count: usize, replicas: usize) -> Option<(Cluster, Tool)> {
     let tool = Tool::if_installed("redis-cli")?;
     let cluster = Plan::new().start(count);
@@ -95,19 +95,19 @@ fn redis_cli_creates_a_cluster_and_lets_it_grow_and_shrink() {
     );
 }
 
-/// One more primary, slots for it, and a replica of its own.
+/// Adds a primary, then gives it slots and a replica.
 fn grow(cluster: &mut Cluster, tool: &Tool) {
     let first = cluster.place(0);
     let seventh = cluster.add(&[]);
     let new = cluster.place(seventh);
-    // It leads nobody in its first moments.
+    // A new node refuses writes briefly after startup.
     let takes_writes = || cluster.call(seventh, "FUNCTION FLUSH") == Value::ok();
     assert!(wait_until(PATIENCE, takes_writes), "{}", cluster.logs());
     let added = "[OK] New node added correctly.";
     assert_says(&cli(cluster, tool, &["add-node", &new, &first]), &[added]);
     cluster.agreed_on("seven nodes", |topology| topology.nodes.len() == 7);
     cluster.wait_until_ok();
-    // Its share is small: each slot is moved by a dozen requests.
+    // Keep its share small: moving a slot takes a dozen requests.
     let (from, to) = (cluster.id(0), cluster.id(seventh));
     let weight = format!("{to}=0.02");
     let args = ["rebalance", &first, "--cluster-use-empty-masters"];
@@ -148,7 +148,7 @@ fn grow(cluster: &mut Cluster, tool: &Tool) {
     wait_for_links(cluster, &[eighth]);
 }
 
-/// The seventh and the eighth node go again.
+/// Removes the two nodes that `grow` added.
 fn shrink(cluster: &mut Cluster, tool: &Tool) {
     let first = cluster.place(0);
     let [seventh, eighth] = [6, 7].map(|number| cluster.id(number));
@@ -170,7 +170,7 @@ fn shrink(cluster: &mut Cluster, tool: &Tool) {
     ];
     let args = [&args[..], &["--cluster-slots", &count, "--cluster-yes"]].concat();
     cli(cluster, tool, &args);
-    // With its last slot it has become a replica: it answers no CLUSTER RESET while it loads its copy.
+    // Losing its last slot made it a replica, and it refuses CLUSTER RESET while loading the full resync.
     wait_for_links(cluster, &[6]);
     cli(cluster, tool, &["del-node", &first, &seventh]);
     assert_alone(cluster, 6);
@@ -216,14 +216,14 @@ fn redis_cli_asks_and_sets_all_nodes_and_saves_what_they_hold() {
     backup(&cluster, &tool);
 }
 
-/// The files hold every key.
+/// Runs `--cluster backup` and checks that the files contain every key.
 fn backup(cluster: &Cluster, tool: &Tool) {
     let dir = Directory::new();
     let path = dir.path(".");
     let path = path.to_str().expect("a path that is text");
     let args = ["--cluster", "backup", &cluster.place(0), path];
     let run = tool.clone().args(args).run(b"");
-    // How each transfer goes is said on standard error.
+    // Transfer progress goes to stderr.
     assert_says(&run.out, &["[OK] Backup created into:"]);
     assert_eq!(run.err.matches("Transfer finished with success").count(), 3);
     let nodes = fs::read_to_string(dir.path("nodes.json")).expect("a file of nodes");
@@ -267,7 +267,7 @@ fn redis_cli_fixes_what_was_left_open_or_without_an_owner() {
         .map(|n| Slot::of(format!("k:{n}").as_bytes()).index())
         .filter(|slot| topology.nodes[&from].slot_numbers().any(|own| own == *slot))
         .collect();
-    // Broken off before the first key was moved: it goes on.
+    // A migration interrupted before the first key is completed.
     let slot = with_keys[0];
     cluster.order(1, &format!("CLUSTER SETSLOT {slot} IMPORTING {from}"));
     cluster.order(0, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
@@ -276,7 +276,7 @@ fn redis_cli_fixes_what_was_left_open_or_without_an_owner() {
         topology.nodes[&to].slot_numbers().any(|own| own == slot),
         "{topology:?}"
     );
-    // One side knows nothing of it: it stays.
+    // A migration known to only one side is cancelled.
     let slot = with_keys[1];
     cluster.order(0, &format!("CLUSTER SETSLOT {slot} MIGRATING {to}"));
     let topology = fix();
@@ -301,13 +301,13 @@ fn redis_cli_fixes_what_was_left_open_or_without_an_owner() {
     }
 }
 
-/// These slots of the first node have no owner any more; the keys are still there.
+/// Unassigns slots of node 0 without deleting their keys.
 fn without_owners(cluster: &Cluster, slots: &[usize]) {
     let words: Vec<String> = slots.iter().map(usize::to_string).collect();
     let line = format!("CLUSTER DELSLOTS {}", words.join(" "));
     for number in 0..3 {
         let answer = cluster.call(number, &line);
-        // Where all nodes have one truth the first has told the others.
+        // The first DELSLOTS is committed through Raft, so it applies to the other nodes too.
         let text = answer.text().unwrap_or_default();
         assert!(
             text == "OK" || text.ends_with("is already unassigned"),
@@ -358,7 +358,7 @@ fn redis_cli_imports_from_a_server_that_stands_alone() {
     }
 }
 
-/// A usual share of slots is forty times as many. Where other tests take the processors, one of several moves is fast.
+/// A typical reshard moves forty times as many slots. Retries because other tests compete for the CPU.
 #[test]
 fn redis_cli_moves_a_hundred_empty_slots_in_no_time() {
     const MOST: Duration = Duration::from_secs(4);

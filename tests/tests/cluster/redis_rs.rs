@@ -1,4 +1,4 @@
-//! The client library that most programs in Rust use finds its way through a cluster, as it comes.
+//! The `redis` crate's cluster client works unmodified.
 
 use almandine_cluster::slot::Slot;
 use almandine_tests::cluster::Cluster;
@@ -55,7 +55,7 @@ fn pipelines_and_transactions_go_where_their_keys_are() {
     }
     let counts: Vec<usize> = pipe.query(&mut connection).expect("numbers");
     assert_eq!(counts, (1..=KEYS).collect::<Vec<_>>());
-    // It sends no transactions of its own accord; a program says where they go.
+    // The library does not route transactions, so the caller picks the node.
     for n in 0..50 {
         let key = format!("{{t{n}}}");
         let slot = Slot::of(key.as_bytes()).index() as u16;
@@ -103,7 +103,7 @@ fn replicas_are_read_where_that_is_wished() {
     assert!(have_all, "{}", cluster.logs());
 }
 
-/// The library stays with the addresses that it knows when one of them is gone; a program that connects again finds the rest.
+/// The library keeps stale addresses after a node dies; a new connection discovers the current topology.
 #[test]
 fn a_program_that_connects_again_finds_the_new_primary() {
     let mut cluster = spread(true);

@@ -1,4 +1,4 @@
-//! CLUSTERSCAN, as a client sees it that follows redirections.
+//! CLUSTERSCAN, from a client that follows redirects.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ fn scan(cluster: &Cluster, cursor: &str, options: &str) -> BTreeSet<String> {
 fn one_cursor_finds_the_keys_of_all_shards() {
     let cluster = two_shards();
     cluster.fill("k", 0..500);
-    // Slot 7365, of the second node.
+    // Slot 7365, which node 1 owns.
     cluster.fill("{c}", 0..100);
     for (options, count) in [
         ("", 600),

@@ -1,4 +1,4 @@
-//! Nodes with several shards do what nodes with one do.
+//! A node with several shards behaves like a node with one.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -11,8 +11,7 @@ use almandine_tests::resp::{Client, Value, info_field};
 use crate::stage::{PATIENCE, error};
 
 const THREE: [&str; 4] = ["--shards", "3", "--threads", "3"];
-/// How long clients ask before it is looked at whether other shards than the first have answered: what looks keeps the
-/// slots together for a while.
+/// How long to send reads between INFO checks. INFO itself moves all slots back to the first shard for a while.
 const STRETCH: Duration = Duration::from_millis(250);
 const KEYS: usize = 600;
 
@@ -26,7 +25,7 @@ fn node_with_keys(args: &[&str]) -> Cluster {
     cluster
 }
 
-/// A number of INFO; 0 if it is not there.
+/// Returns a numeric INFO field, or 0 if it is absent.
 #[track_caller]
 pub(crate) fn number(cluster: &Cluster, node: usize, name: &str) -> u64 {
     let info = cluster.order(node, "INFO everything").text();
@@ -36,7 +35,7 @@ pub(crate) fn number(cluster: &Cluster, node: usize, name: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// Waits until other shards than the first have run requests. Slots are spread then, or were a moment ago.
+/// Waits until shards other than the first have executed requests, which shows that slots are distributed.
 #[track_caller]
 pub(crate) fn wait_until_spread(cluster: &Cluster, node: usize) {
     let mut client = cluster.client(node);
@@ -46,11 +45,11 @@ pub(crate) fn wait_until_spread(cluster: &Cluster, node: usize) {
         number(cluster, node, "shards_batches_of_others") > before
     });
     assert!(is_spread, "the slots stay together\n{}", cluster.logs());
-    // What has just looked has gathered them.
+    // The last INFO moved the slots back to the first shard.
     ask_for_a_while(&mut client);
 }
 
-/// Reads of keys in many slots: none of them needs all slots in one place.
+/// Reads keys in many slots, using only commands that let the slots stay distributed.
 fn ask_for_a_while(client: &mut Client) {
     let requests: Vec<Vec<String>> = (0..KEYS).map(|n| words(&format!("GET key:{n}"))).collect();
     let began = Instant::now();
@@ -78,7 +77,7 @@ fn key_names() -> BTreeSet<String> {
     (0..KEYS).map(|n| format!("key:{n}")).collect()
 }
 
-/// All that SCAN says, with the slots spread between its calls.
+/// Returns all keys found by SCAN, letting the slots be redistributed between calls.
 fn scanned(cluster: &Cluster, client: &mut Client) -> BTreeSet<String> {
     let (mut cursor, mut found, mut calls) = ("0".to_owned(), BTreeSet::new(), 0);
     loop {
@@ -153,7 +152,7 @@ fn every_call_is_counted_once() {
     assert!(number(&cluster, 0, "rdb_changes_since_last_save") >= 2 * KEYS as u64);
 }
 
-/// Keys of every shard are among the hot ones: a node that looked at its first shard alone would show a third of them.
+/// A node that sampled only its first shard would report a third of the hot keys.
 #[test]
 fn hot_keys_of_all_shards_are_found() {
     const HOT: usize = 30;
@@ -167,7 +166,7 @@ fn hot_keys_of_all_shards_are_found() {
         answers(&mut client, &lines);
     }
     assert_eq!(answer(&mut client, "HOTKEYS STOP"), Value::ok());
-    // The last of what is told: keys and their costs in turn.
+    // The last element of the reply alternates keys and their costs.
     let mut told = answer(&mut client, "HOTKEYS GET");
     for _ in 0..2 {
         told = told.elements().and_then(|mut all| all.pop()).expect("more");
@@ -179,7 +178,7 @@ fn hot_keys_of_all_shards_are_found() {
     }
 }
 
-/// Each of several clients has keys of its own, and knows what they hold.
+/// Each client uses separate keys, so it can predict every reply.
 #[test]
 fn requests_for_several_shards_are_answered_in_order() {
     let cluster = node_with_keys(&["--appendonly", "yes"]);

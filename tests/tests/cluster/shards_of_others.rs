@@ -1,4 +1,4 @@
-//! What nodes with several shards give each other and themselves: copies, files, places.
+//! Replication, persistence and slot migration on nodes with several shards.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,10 +27,10 @@ fn node(shards: &str) -> Cluster {
     cluster
 }
 
-/// What was acknowledged, by key.
+/// The last acknowledged counter value of each key.
 type Counts = BTreeMap<String, i64>;
 
-/// Counts up in keys of its own until it is told to stop or the node is gone.
+/// Increments this writer's keys until `stop` is set or the node is gone.
 fn write(mut client: Client, number: usize, is_over: &AtomicBool) -> Counts {
     let (mut counts, mut n) = (Counts::new(), 0);
     while !is_over.load(Ordering::Relaxed) {
@@ -52,7 +52,7 @@ fn write(mut client: Client, number: usize, is_over: &AtomicBool) -> Counts {
     counts
 }
 
-/// Runs `work` while clients write; returns what was acknowledged to them.
+/// Runs `work` while clients write, and returns the acknowledged counts.
 fn under_load(cluster: &mut Cluster, work: impl FnOnce(&mut Cluster)) -> Counts {
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -72,7 +72,7 @@ fn under_load(cluster: &mut Cluster, work: impl FnOnce(&mut Cluster)) -> Counts 
     })
 }
 
-/// No count is below what was acknowledged, nor more than a batch above.
+/// Asserts that each counter has its acknowledged value, or one more for a write in flight.
 #[track_caller]
 fn assert_counted(cluster: &Cluster, number: usize, counts: &Counts) {
     let mut client = cluster.client(number);
@@ -113,7 +113,7 @@ fn a_node_starts_with_another_number_of_shards_after_it_was_killed_under_load() 
         cluster.wait_until_ok();
         assert_counted(&cluster, 0, &all);
         cluster.assert_filled("key", 0..KEYS);
-        // What was read is where the next kill begins to count.
+        // Reset the counters for the next round.
         all.clear();
         cluster.order(0, "FLUSHALL");
         cluster.fill("key", 0..KEYS);
@@ -138,7 +138,7 @@ fn a_snapshot_holds_the_keys_of_all_shards() {
     cluster.assert_filled("key", 0..KEYS);
 }
 
-/// A full copy while the primary spreads its slots and clients write; then the stream; then the replica leads.
+/// Covers a full resync under load with distributed slots, then streaming, then a switchover.
 #[test]
 fn a_replica_with_another_number_of_shards_has_all_and_takes_over() {
     let mut cluster = node("2");
@@ -150,7 +150,7 @@ fn a_replica_with_another_number_of_shards_has_all_and_takes_over() {
     let counts = under_load(&mut cluster, |cluster| {
         cluster.order(replica, &format!("CLUSTER REPLICATE {primary}"));
         wait_for_links(cluster, &[replica]);
-        // The stream of shards that run at the same time.
+        // Exercise a replication stream written by concurrent shards.
         wait_until_spread(cluster, 0);
     });
     let mut digests = [Value::Null, Value::Null];
@@ -177,7 +177,7 @@ fn a_replica_with_another_number_of_shards_has_all_and_takes_over() {
     assert!(are_same, "{digests:?}\n{}", cluster.logs());
 }
 
-/// Slots go from node to node while both spread theirs.
+/// Migrates slots between nodes while both distribute them across shards.
 #[test]
 fn slots_move_between_nodes_with_several_shards() {
     let cluster = Plan::new().args(&several("3")).start(2);

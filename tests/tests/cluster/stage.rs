@@ -1,4 +1,4 @@
-//! What these tests share.
+//! Cluster setups and assertions shared by these tests.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use almandine_tests::cluster::{Cluster, Plan, Topology};
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::{Value, info_field};
 
-/// A busy machine may need long.
+/// Generous enough for a busy host.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// An error reply.
@@ -14,7 +14,7 @@ pub(crate) fn error(text: impl AsRef<str>) -> Value {
     Value::Error(text.as_ref().as_bytes().to_vec())
 }
 
-/// Two nodes, set up by hand: the first has all slots, the second follows it.
+/// Starts primary 0 with all slots, and replica 1.
 #[track_caller]
 pub(crate) fn pair(args: &[&str]) -> Cluster {
     let cluster = Plan::new().args(args).start(2);
@@ -29,7 +29,7 @@ pub(crate) fn pair(args: &[&str]) -> Cluster {
     cluster
 }
 
-/// One primary with all slots, the first node, and so many replicas.
+/// Starts primary 0 with all slots, and the given number of replicas.
 #[track_caller]
 pub(crate) fn shard(replicas: usize, args: &[&str]) -> Cluster {
     let cluster = Plan::new().args(args).start(1 + replicas);
@@ -52,7 +52,7 @@ pub(crate) fn shard(replicas: usize, args: &[&str]) -> Cluster {
     cluster
 }
 
-/// Waits until these replicas have the link to their primary.
+/// Waits until the replication links of these replicas are up.
 #[track_caller]
 pub(crate) fn wait_for_links(cluster: &Cluster, replicas: &[usize]) {
     for replica in replicas {
@@ -64,7 +64,7 @@ pub(crate) fn wait_for_links(cluster: &Cluster, replicas: &[usize]) {
     }
 }
 
-/// Waits until a node that was removed knows nobody.
+/// Waits until a removed node knows no peers.
 #[track_caller]
 pub(crate) fn assert_alone(cluster: &Cluster, number: usize) {
     let is_alone = wait_until(PATIENCE, || {

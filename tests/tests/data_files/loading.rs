@@ -11,10 +11,10 @@ use almandine_tests::resp::Client;
 
 use crate::{TIMEOUT, error, field, keys, ok, until, until_backup_is, until_log_is_written};
 
-/// Loading so many keys takes many slices, between which clients are served.
+/// Enough keys that loading takes many time slices, between which clients are served.
 const KEYS: i64 = 400_000;
 
-/// Returns a snapshot with so many keys.
+/// Returns an RDB file with `keys` keys.
 fn snapshot(keys: i64) -> Vec<u8> {
     let node = Start::new(Server::Almandine).run().expect("it starts");
     ok(&mut node.client(), &format!("DEBUG POPULATE {keys}"));
@@ -27,7 +27,7 @@ fn run_while_loading(dir: &Directory, lines: &[&str]) -> (Running, Vec<Option<St
     let snapshot = snapshot(KEYS);
     let mut requests: Vec<Vec<&str>> = lines.iter().map(|it| it.split(' ').collect()).collect();
     requests.push(vec!["DBSIZE"]);
-    // On a busy machine the client can miss the time of loading.
+    // Retry, because on a busy host the client can miss the loading phase.
     let attempt = || {
         let _ = fs::remove_dir_all(dir.path("appendonlydir"));
         fs::write(dir.path("dump.rdb"), &snapshot).expect("a snapshot");
@@ -145,7 +145,7 @@ fn a_log_turned_on_during_a_full_resync_holds_the_new_keys() {
         let (mut primary, mut client) = (Primary::start_resync(&node), node.client());
         ok(&mut client, "CONFIG SET appendonly yes");
         if load != "flush-before-load" {
-            // Of the old keys, which are still served.
+            // This AOF holds the old keys, which are still being served.
             until_log_is_written(&mut client);
         }
         primary.finish_resync(&node);

@@ -25,7 +25,7 @@ fn a_second_node_with_the_same_files_does_not_start() {
             Err(error) => panic!("{error}"),
             Ok(_) => panic!("two nodes run with {args:?}"),
         }
-        // The lock ends with its process.
+        // The lock is released when its process exits.
         first.kill();
         start(&dir, &args);
     }

@@ -1,4 +1,4 @@
-//! What this thread has allocated and not freed.
+//! An allocator that counts live bytes per thread.
 #![expect(unsafe_code, reason = "a global allocator is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -14,12 +14,12 @@ thread_local! {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Bytes; below zero where the thread has freed what others had allocated.
+/// Returns this thread's live bytes. Negative if it has freed memory allocated by other threads.
 pub(crate) fn allocated() -> isize {
     BYTES.get()
 }
 
-/// The most bytes that `run` has held at one time.
+/// Returns the peak number of bytes allocated during `run`.
 pub(crate) fn peak_of(run: impl FnOnce()) -> isize {
     let before = allocated();
     PEAK.set(before);
@@ -28,7 +28,7 @@ pub(crate) fn peak_of(run: impl FnOnce()) -> isize {
 }
 
 fn count(bytes: isize) {
-    // A thread that ends frees memory when its own variables are gone already: nobody asks it any more.
+    // An exiting thread may free memory after its thread-locals are destroyed; the count no longer matters then.
     let _ = BYTES.try_with(|cell| {
         cell.set(cell.get() + bytes);
         PEAK.try_with(|peak| peak.set(peak.get().max(cell.get())))

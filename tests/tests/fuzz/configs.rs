@@ -1,4 +1,4 @@
-//! Configuration files: whatever stands in them is read or refused, and what we write we read again.
+//! Configuration files: any input is parsed or rejected, and rewritten files parse to the same values.
 
 use almandine_catalog::params::layers::Layers;
 use almandine_catalog::params::rewrite::{Accounts, Extent, rewritten};
@@ -11,7 +11,7 @@ use crate::inputs;
 
 const LINE: &[u8] = b"ab0 \t\"'\\x\x0b\0\xff#\r";
 
-/// A file of directives that are nearly right.
+/// Generates a file of nearly valid directives.
 fn file(dice: &mut Dice) -> Vec<u8> {
     let mut file = Vec::new();
     for _ in 0..dice.below(8) {
@@ -30,7 +30,7 @@ fn file(dice: &mut Dice) -> Vec<u8> {
         }
         file.extend_from_slice(dice.one_of(&[&b"\n"[..], b"\r\n", b"\n\n", b" "]));
     }
-    // An include may read any file of this machine.
+    // An include could read any file on the host.
     while let Some(at) = file
         .windows(7)
         .position(|word| word.eq_ignore_ascii_case(b"include"))
@@ -40,7 +40,7 @@ fn file(dice: &mut Dice) -> Vec<u8> {
     file
 }
 
-/// Lines about who may log in, and about names of commands, nearly right.
+/// Generates a nearly valid `user` or `rename-command` directive.
 fn order(dice: &mut Dice) -> Vec<u8> {
     const RULES: &[&str] = &[
         "on", "off", "nopass", ">secret", ">other", "~*", "&*", "+@all", "-@all", "alldbs", "-get",
@@ -90,7 +90,7 @@ fn value(dice: &mut Dice, default: &str) -> Vec<u8> {
     }
 }
 
-/// Reads it as a start of the node does.
+/// Parses a file the way the node does at startup.
 fn read(text: &[u8]) -> Option<Params> {
     let directives = conf::directives(text).ok()?;
     let mut layers = Layers::new(table::named);
@@ -106,7 +106,7 @@ fn any_file_is_read_or_refused() {
         let text = file(&mut dice);
         let Some(params) = read(&text) else { continue };
         read_files += 1;
-        // What is in force is written into the file, and is in force after the next start.
+        // The effective values must survive a rewrite and a restart.
         let written = rewritten(&text, &params, &Accounts::NONE, Extent::Changed);
         let again = read(&written);
         let again = again.unwrap_or_else(|| panic!("seed {seed}: {}", written.escape_ascii()));
@@ -124,7 +124,7 @@ fn any_file_is_read_or_refused() {
     assert!(read_files > 100, "only {read_files} files were read");
 }
 
-/// What editors of any system make of a file says the same.
+/// Byte order marks, line endings and UTF-16 do not change the result.
 #[test]
 fn the_encoding_of_a_file_does_not_matter() {
     fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
@@ -162,7 +162,7 @@ fn the_encoding_of_a_file_does_not_matter() {
             let found = words(&variant);
             assert_eq!(found, expected, "seed {seed}: {}", variant.escape_ascii());
         }
-        // A damaged file is read or refused.
+        // A truncated file must not cause a panic.
         let mut damaged = utf16(text, u16::to_le_bytes);
         damaged.truncate(dice.below(damaged.len() + 1));
         let _ = words(&damaged);
@@ -186,7 +186,7 @@ fn words_are_read_as_they_were_written() {
             "seed {seed}: {}",
             line.escape_ascii()
         );
-        // Any line is split or refused.
+        // An arbitrary line must not cause a panic.
         let _ = conf::split(&dice.word(LINE, 40));
     }
 }

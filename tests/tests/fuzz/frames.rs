@@ -1,4 +1,4 @@
-//! Frames of the bus that pass the check of their tag and are damaged all the same: a member may be broken.
+//! Cluster bus frames that are authenticated but malformed, as a faulty member might send.
 
 use almandine_cluster::frame::Frame;
 use almandine_tests::corpus::bus_frames;
@@ -6,7 +6,7 @@ use almandine_tests::corpus::bus_frames;
 use crate::allocations::peak_of;
 use crate::{Dice, inputs};
 
-/// Markers of MessagePack behind which a length follows.
+/// MessagePack markers that are followed by a length.
 const LENGTHS: &[u8] = b"\xc4\xc5\xc6\xd9\xda\xdb\xdc\xdd\xde\xdf";
 
 fn damaged(frame: &[u8], dice: &mut Dice) -> Vec<u8> {

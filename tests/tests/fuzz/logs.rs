@@ -1,14 +1,14 @@
-//! Append-only files and their manifests: cut, with flipped bits, with holes. What is whole is read, the rest is named.
+//! AOFs and manifests with truncation, bit flips and holes. Intact commands are read and the damage is reported.
 
 use almandine_storage::aof::{BadFile, Manifest, Requests, Tail, holds_request};
 
 use crate::allocations::allocated;
 use crate::{Dice, inputs};
 
-/// Requests that are carried out together, as their words.
+/// The arguments of the requests that are applied atomically: one command or a transaction.
 type Unit = Vec<Vec<Vec<u8>>>;
 
-/// What a file holds: the words of its requests, unit by unit, and where each unit ends.
+/// A generated AOF, with its units and the end offset of each.
 #[derive(Debug, Default)]
 struct Log {
     bytes: Vec<u8>,
@@ -66,7 +66,7 @@ fn write(out: &mut Vec<u8>, words: &[Vec<u8>]) {
     }
 }
 
-/// The units of a file, and how it ends.
+/// Returns the units of an AOF and the state of its tail.
 fn read(bytes: &[u8]) -> (Vec<Unit>, Result<Tail, BadFile>) {
     let (mut units, mut requests) = (Vec::new(), Requests::new(bytes, 0));
     loop {
@@ -104,7 +104,7 @@ fn a_log_that_is_cut_holds_what_was_whole_before() {
         match tail.unwrap_or_else(|error| panic!("seed {seed}: {error}")) {
             Tail::Torn { good, at } => {
                 assert!(!holds_request(&bytes[at as usize..]), "seed {seed}");
-                // An annotation may stand between the last unit and the cut.
+                // An annotation may follow the last complete unit.
                 assert!(
                     (end..=cut).contains(&(good as usize)),
                     "seed {seed}: {good}"
@@ -125,7 +125,7 @@ fn a_hole_with_requests_behind_it_is_never_taken_for_the_end() {
         let Some(last) = log.units.len().checked_sub(1) else {
             continue;
         };
-        // The last unit stands behind the hole as it was.
+        // Leave the last unit intact after the hole.
         let end = last.checked_sub(1).map_or(0, |before| log.ends[before]);
         let start = dice.below(end + 1);
         let mut bytes = log.bytes.clone();
@@ -136,7 +136,7 @@ fn a_hole_with_requests_behind_it_is_never_taken_for_the_end() {
                 found += 1;
                 assert!(holds_request(&bytes[at as usize..]), "seed {seed}");
             }
-            // It was refused at once, or lies within an argument.
+            // The hole was rejected immediately, or lies within an argument.
             Err(_) => {}
             Ok(Tail::Whole) => assert!(units.len() > last || start == end, "seed {seed}"),
         }
@@ -163,7 +163,7 @@ fn a_log_with_flipped_bits_is_read_or_refused_and_costs_no_memory() {
         let grown = allocated() - before;
         assert!(grown < most as isize, "seed {seed}: {grown} bytes");
         refused += u64::from(tail.is_err());
-        // What stands before the damage is read as it was written.
+        // Units before the damage are read unchanged.
         let whole = log.whole_within(first);
         assert!(units.len() >= whole, "seed {seed}");
         assert_eq!(units[..whole], log.units[..whole], "seed {seed}");

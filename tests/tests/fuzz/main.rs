@@ -1,17 +1,17 @@
-//! Seeded fuzz of everything that reads bytes of others: requests, lines of words, patterns, configuration files.
+//! Seeded fuzz tests for the parsers of untrusted input.
 //!
-//! Every input has a seed of its own. `FUZZ_INPUTS` says how many inputs each target gets, for longer runs; `FUZZ_SEED` with
-//! which it begins, to repeat one that failed. (The arguments of commands are fuzzed where their handlers are, in `node`.)
+//! Each input has a separate seed. `FUZZ_INPUTS` sets the number of inputs per target, and `FUZZ_SEED` the first seed,
+//! to reproduce a failure. Command arguments are fuzzed next to their handlers, in `node`.
 //!
 //! ```text
-//!   allocations.rs   what this thread has allocated
-//!   requests.rs      the request parser, cut at every byte, against itself; lines of words against a plain reading of them
-//!   patterns.rs      glob patterns against a slow matcher; how long they take
+//!   allocations.rs   per-thread allocation counts
+//!   aof.rs           AOFs and their manifests
 //!   configs.rs       configuration files
-//!   frames.rs        what nodes say to each other, behind the tag that authenticates it
-//!   lengths.rs       length fields that promise more than follows
-//!   logs.rs          append-only files and their manifests
-//!   streams.rs       what a primary sends to its replica
+//!   frames.rs        authenticated cluster bus frames
+//!   lengths.rs       length fields that exceed the input
+//!   patterns.rs      glob patterns: against a reference matcher, and their running time
+//!   requests.rs      requests split at every byte; inline commands against a reference parser
+//!   streams.rs       the replication stream
 //!   users.rs         ACL files
 //! ```
 
@@ -27,7 +27,7 @@ mod users;
 
 use almandine_storage::Rng;
 
-/// Inputs of a target where nobody wishes more, of about so many steps in all.
+/// Returns the seeds to run: `default_count` of them, unless `FUZZ_INPUTS` is set.
 fn inputs(usual: u64) -> impl Iterator<Item = u64> {
     let number = |name: &str, default: u64| match std::env::var(name) {
         Ok(text) => text
@@ -39,7 +39,7 @@ fn inputs(usual: u64) -> impl Iterator<Item = u64> {
     first..first + number("FUZZ_INPUTS", usual)
 }
 
-/// Throws the dice of one input.
+/// Generates the random choices for one input.
 struct Dice(Rng);
 
 impl Dice {
@@ -55,7 +55,7 @@ impl Dice {
         choices[self.below(choices.len())]
     }
 
-    /// Bytes out of `alphabet`, fewer than `bound`.
+    /// Returns fewer than `bound` bytes drawn from `alphabet`.
     fn word(&mut self, alphabet: &[u8], bound: usize) -> Vec<u8> {
         let length = self.below(bound);
         (0..length)

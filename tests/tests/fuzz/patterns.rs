@@ -1,4 +1,4 @@
-//! Glob patterns: a slow matcher says the same, and no pattern takes long.
+//! Glob patterns: results agree with a reference matcher, and matching time is bounded.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use almandine_tests::sys;
 
 use crate::{Dice, inputs};
 
-/// Time for each byte of the pattern and each of the text, on any machine.
+/// Time budget per pair of pattern byte and text byte, generous enough for any host.
 const PER_STEP: Duration = Duration::from_nanos(100);
 
 /// One element of a pattern.
@@ -15,11 +15,11 @@ enum Element {
     Star,
     Any,
     Literal(u8),
-    /// Ranges, and whether what is in none of them is meant.
+    /// Byte ranges, and whether the class is negated.
     Class(Vec<(u8, u8)>, bool),
 }
 
-/// The elements of a pattern as `stringmatchlen` of Redis takes them apart.
+/// Parses a pattern the way Redis's `stringmatchlen` does.
 fn elements(pattern: &[u8]) -> Vec<Element> {
     let (mut elements, mut rest) = (Vec::new(), pattern);
     loop {
@@ -59,7 +59,7 @@ fn class(mut rest: &[u8], is_negated: bool) -> (Element, &[u8]) {
     }
 }
 
-/// Whether they match, by a table of all beginnings of both.
+/// Matches by dynamic programming over all prefixes of the pattern and the text.
 fn matches_by_table(elements: &[Element], text: &[u8]) -> bool {
     // In Redis even `*` does not match the empty text.
     if text.is_empty() {

@@ -1,17 +1,18 @@
-//! The request parser: what it is told in pieces means what it means as a whole, and costs no more than has arrived.
+//! The request parser: results do not depend on how the input is split, and memory is proportional to the input
+//! received.
 
 use almandine_protocol::{Batch, Limits, Parser, ProtocolError};
 
 use crate::allocations::allocated;
 use crate::{Dice, inputs};
 
-/// What the parser may hold for each byte that has arrived: a request of one word takes two bytes, its two places in the
-/// batch 24, and a vector that grows is twice as long as it must be.
+/// Bytes allowed per input byte. A one-word request is 2 bytes of input and 24 bytes in the batch, and a growing vector
+/// can double that.
 const PER_BYTE: usize = 64;
-/// What it may hold in any case.
+/// Bytes allowed regardless of the input.
 const ALWAYS: usize = 1024;
 
-/// What a connection has understood, in one run of bytes: comparing it costs little.
+/// Parser output, flattened into one buffer so that it is cheap to compare.
 #[derive(Default, PartialEq, Eq)]
 struct Heard {
     words: Vec<u8>,
@@ -19,7 +20,7 @@ struct Heard {
     error: Option<ProtocolError>,
 }
 
-/// Feeds `input` in these pieces, as a connection does.
+/// Feeds the pieces to a parser, as a connection does.
 fn hear<'a>(limits: &Limits, pieces: impl Iterator<Item = &'a [u8]>, batch: &mut Batch) -> Heard {
     let mut parser = Parser::default();
     let (mut heard, mut buffer, mut done) = (Heard::default(), Vec::new(), 0);
@@ -52,7 +53,7 @@ fn hear<'a>(limits: &Limits, pieces: impl Iterator<Item = &'a [u8]>, batch: &mut
     heard
 }
 
-/// A stream that is partly a good pipeline, partly not.
+/// Generates a valid, partly valid or random stream.
 fn stream(dice: &mut Dice) -> Vec<u8> {
     match dice.below(8) {
         0 => dice.bytes(60),
@@ -95,7 +96,7 @@ fn pipeline(dice: &mut Dice) -> Vec<u8> {
     stream
 }
 
-/// Pieces of the protocol in any order.
+/// Generates a random sequence of RESP fragments.
 fn tokens(dice: &mut Dice) -> Vec<u8> {
     const TOKENS: &[&[u8]] = &[
         b"*1\r\n",
@@ -230,7 +231,7 @@ fn a_parser_holds_no_more_than_a_multiple_of_what_has_arrived() {
     }
 }
 
-/// `sdssplitargs` of Redis, read character by character; `None` = unbalanced quotes.
+/// Splits a line like Redis's `sdssplitargs`. Returns `None` for unbalanced quotes.
 fn words(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     let at = |i: usize| line.get(i).copied().unwrap_or(0);
     let is_space = |byte: u8| b" \t\n\x0b\x0c\r".contains(&byte);
@@ -296,7 +297,7 @@ fn lines_of_words_are_read_as_redis_reads_them() {
     for seed in inputs(50_000) {
         let mut dice = Dice::new(seed);
         let mut line = dice.word(b"ab\"'\\ \t\r\x0b\x0cxn0fF\xff\x01", 24);
-        // Such a line would be another kind of request.
+        // A leading `*` would start a multibulk request.
         if line.first() == Some(&b'*') {
             line[0] = b'a';
         }

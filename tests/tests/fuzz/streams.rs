@@ -1,5 +1,5 @@
-//! The stream of a primary as its replica takes it, cut and with flipped bits: carried out or refused, and then nothing of it
-//! counts. A primary that sends what none would.
+//! Split, corrupted and nonsensical replication streams. A replica either applies a request or rejects it without
+//! effect.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -40,7 +40,7 @@ impl Replica {
         }
     }
 
-    /// Takes a piece of the stream. An error ends the link.
+    /// Applies a piece of the stream. An error would close the link.
     fn take(&mut self, piece: &[u8]) -> Result<(), String> {
         self.unread.extend_from_slice(piece);
         let mut batch = Batch::default();
@@ -68,14 +68,14 @@ impl Replica {
         }
     }
 
-    /// The link is made again.
+    /// Resets the stream state, as after a reconnect.
     fn begin_anew(&mut self) {
         self.unread.clear();
         self.parser = Parser::default();
         self.shard.continue_stream(None, None);
     }
 
-    /// The stream as it would be passed on.
+    /// Returns the stream that would be forwarded to sub-replicas.
     fn journal(&self) -> Vec<u8> {
         let (mut bytes, journal) = (Vec::new(), &self.node.journal);
         assert!(journal.read(journal.backlog().0, usize::MAX, &mut bytes));
@@ -83,7 +83,7 @@ impl Replica {
     }
 }
 
-/// Requests that a primary has carried out: each key has one type.
+/// Generates a valid replication stream, in which each key keeps one type.
 fn stream(dice: &mut Dice) -> Vec<u8> {
     let mut bytes = Vec::new();
     write_request([&b"SELECT"[..], b"0"].into_iter(), &mut bytes);
@@ -96,7 +96,7 @@ fn stream(dice: &mut Dice) -> Vec<u8> {
         for _ in 0..count {
             let (kind, value) = (dice.below(10), dice.bytes(30));
             let name = match kind {
-                // Of any type.
+                // PEXPIREAT and DEL work on keys of any type.
                 5 | 9 => dice.below(5),
                 6 => 0,
                 kind => kind,
@@ -176,11 +176,11 @@ fn a_damaged_stream_is_carried_out_or_refused_and_costs_no_memory() {
         assert!(grown < most as isize, "seed {seed}: {grown} bytes");
         refused += u32::from(!is_sound);
         carried_out += u32::from(is_sound);
-        // Only what is whole was passed on, and the next link is none the worse.
+        // Only complete requests were forwarded, and the next link is unaffected.
         let passed_on = replica.journal().len();
         assert!(passed_on <= bytes.len(), "seed {seed}");
         replica.begin_anew();
-        // What was damaged may have left keys of other types: a copy comes first.
+        // The damaged stream may have left keys of the wrong type, so flush as a full resync would.
         let emptied = replica.take(b"*1\r\n$8\r\nFLUSHALL\r\n");
         let again = emptied.and_then(|()| replica.take(&good));
         again.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
@@ -193,13 +193,13 @@ fn a_damaged_stream_is_carried_out_or_refused_and_costs_no_memory() {
     );
 }
 
-/// Commands that no stream holds, among them those that would make a client wait, subscribe or leave.
+/// Sends commands that a primary never replicates, including those that block, subscribe or disconnect.
 #[test]
 fn whatever_is_asked_for_in_a_stream_the_replica_lives() {
     let names: Vec<&str> = table::all().map(|command| command.name).collect();
     let names: Vec<&str> = names
         .into_iter()
-        // They end the process or let it sleep, as they should.
+        // These legitimately exit or suspend the process.
         .filter(|name| !["debug", "shutdown"].contains(name))
         .collect();
     let words = [

@@ -1,4 +1,4 @@
-//! ACL files: whatever stands in them is read or refused, and what we write we read again.
+//! ACL files: any input is parsed or rejected, and saved files parse to the same users.
 
 use almandine_catalog::params::Params;
 use almandine_engine::acl::{Reader, file};

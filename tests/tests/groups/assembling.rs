@@ -1,4 +1,4 @@
-//! Nodes that find each other by `cluster-seeds`.
+//! Forming a group through `cluster-seeds`.
 
 use almandine_tests::cluster::{Cluster, Formation, Plan};
 use almandine_tests::process::{Running, Server, Start, wait_until};
@@ -62,7 +62,7 @@ fn the_node_that_has_keys_stays_the_primary_whoever_comes_together_first() {
         let mut client = first.client();
         let answer = client.line("SET lost 1").expect("an answer");
         assert_eq!(answer, error(READONLY), "the others may have keys");
-        // It need not wait for others.
+        // With itself as the only seed, the node has no peers to wait for.
         let line = format!("CONFIG SET cluster-seeds 127.0.0.1:{}", members[2].port);
         assert_eq!(client.line(&line).expect("an answer"), Value::ok());
         let is_kept = wait_until(PATIENCE, || {
@@ -87,7 +87,7 @@ fn the_node_that_has_keys_stays_the_primary_whoever_comes_together_first() {
     }
 }
 
-/// Says who stays apart from whom, and why.
+/// Returns whether a node has logged that it refuses to merge for `reason`.
 fn says(group: &Cluster, reason: &str) -> bool {
     let logs = group.logs();
     let mut lines = logs.lines();
@@ -142,7 +142,7 @@ fn groups_of_different_names_and_clusters_refuse_each_other() {
     assert_eq!(leading(&group), None, "both lead: each its own group");
 }
 
-/// The last words of a node that does not start.
+/// Returns the startup error for `args`.
 fn refusal(args: &[&str]) -> String {
     let started = Start::new(Server::Almandine).args(args).run();
     match started {

@@ -1,4 +1,4 @@
-//! What clients see that know nothing of the group.
+//! A replication group as seen by clients that are unaware of it.
 
 use std::time::Duration;
 
@@ -72,7 +72,7 @@ fn a_replica_answers_reads_and_sends_those_to_the_primary_who_want_that() {
     assert_eq!(says("GET a"), elsewhere);
 }
 
-/// Sends writes until one is refused or the connection ends; whether it was refused in the words for a replica.
+/// Writes until an error or a disconnect. Returns whether the error was READONLY.
 fn write_until_refused(client: &mut Client) -> bool {
     loop {
         match client.line("INCR count") {
@@ -96,7 +96,7 @@ fn clients_of_a_replaced_primary_hear_why_and_are_sent_away() {
     }
     let now = wait_until_whole(&group);
     assert_ne!(now, primary);
-    // Who comes later may read.
+    // New connections may read from the demoted node.
     let mut reader = group.client(primary);
     assert_eq!(
         reader.line("GET nothing").expect("an answer"),
@@ -104,7 +104,7 @@ fn clients_of_a_replaced_primary_hear_why_and_are_sent_away() {
     );
 }
 
-/// The time for which the primary stands still is not counted as one in which its replicas said nothing.
+/// Time during which the primary itself is frozen does not count towards `ack-timeout`.
 #[test]
 fn a_write_that_a_replaced_primary_cannot_confirm_is_not_answered() {
     const LONGER: Duration = Duration::from_secs(4);
@@ -129,7 +129,8 @@ fn a_write_that_a_replaced_primary_cannot_confirm_is_not_answered() {
     group.thaw(primary);
     let rest = writer.until_closed().expect("the connection ends");
     let now = wait_until_whole(&group);
-    // The replicas had the write to read when they went on: it may be confirmed if the new primary has it.
+    // The write was in the replicas' socket buffers when they resumed, so it may be acknowledged if the new primary has
+    // it.
     if !rest.is_empty() {
         assert_eq!(rest, [Value::ok()], "{}", group.logs());
         assert_eq!(group.order(now, "GET a"), Value::bulk("2"));

@@ -1,4 +1,5 @@
-//! A group copies a server outside, takes over from it, and gives back: how people come, and go.
+//! Migration into and out of a group: it replicates from an external server, takes over as primary, and hands the role
+//! back.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,12 +9,12 @@ use almandine_tests::resp::{Client, Value, info_field};
 
 use crate::stage::{PATIENCE, READONLY, error, follows, group, leading, wait_for_answer};
 
-/// Redis, or a node of ours that stands alone.
+/// Starts a standalone server outside the group.
 #[track_caller]
 fn outside(server: Server) -> Running {
     let started = Start::new(server).run();
     let started = started.unwrap_or_else(|error| panic!("it does not start: {error}"));
-    // Ours knows no such parameter's effect, and does not need it.
+    // Almandine accepts and ignores this parameter.
     let line = "CONFIG SET repl-diskless-sync-delay 0";
     assert_eq!(started.client().line(line).expect("an answer"), Value::ok());
     started
@@ -26,7 +27,7 @@ fn is_replica(server: &Running) -> bool {
         && info_field(&info, "master_link_status") == Some("up")
 }
 
-/// Has the group copy the server, and waits until all nodes have what it has.
+/// Makes the group replicate from `server`, and waits until all links are up.
 #[track_caller]
 fn follow(group: &Cluster, primary: usize, server: &Running) {
     let port = server.address().port();
@@ -40,7 +41,7 @@ fn follow(group: &Cluster, primary: usize, server: &Running) {
     });
     assert!(all_follow, "{}", group.logs());
     assert_eq!(group.group_field(primary, "group_state"), "following");
-    // It hands over only to a replica that has told it of the end of the copy.
+    // FAILOVER only accepts a replica that has acknowledged its full resync.
     let is_online = wait_until(PATIENCE, || {
         let info = server.client().line("INFO replication").ok();
         let info = info.and_then(|info| info.text()).unwrap_or_default();
@@ -65,7 +66,7 @@ fn a_group_copies_redis_and_goes_on_alone() {
     follow(&group, primary, &redis);
     assert_eq!(group.call(primary, "SET a 1"), error(READONLY));
     wait_for_answer(&group, primary, "EXISTS own", &Value::Integer(0));
-    // Whoever takes the place of the primary copies the same server.
+    // The promoted node keeps replicating from the same server.
     group.kill(primary);
     let port = redis.address().port();
     let is_replaced = wait_until(PATIENCE, || {
@@ -89,7 +90,7 @@ fn a_group_copies_redis_and_goes_on_alone() {
     assert_eq!(kept, Value::bulk("7"));
 }
 
-/// Counts at whoever takes writes, until it is told to stop; what was acknowledged.
+/// Writes to whichever address accepts writes until `stop` is set. Returns the number of acknowledged writes.
 fn count(places: &[std::net::SocketAddr], is_over: &AtomicBool) -> i64 {
     let (mut acknowledged, mut places) = (0, places.iter().cycle());
     while !is_over.load(Ordering::SeqCst) {
@@ -106,7 +107,7 @@ fn count(places: &[std::net::SocketAddr], is_over: &AtomicBool) -> i64 {
     acknowledged
 }
 
-/// A server hands over to the group and gets its place back, while a client writes: nothing is lost.
+/// Switches over from `server` to the group and back under load, and checks that no write is lost.
 #[track_caller]
 fn come_and_go(server: Server) {
     let (group, primary) = group(3, &[]);

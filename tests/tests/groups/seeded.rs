@@ -6,7 +6,7 @@ use almandine_tests::resp::info_field;
 
 use crate::stage::PATIENCE;
 
-/// A process of a group, with the places of its others.
+/// The launch configuration of a group node, including its seeds.
 pub(crate) struct Member {
     pub(crate) start: Start,
     pub(crate) dir: Directory,
@@ -53,7 +53,7 @@ pub(crate) fn field(node: &Running, name: &str) -> String {
     info_field(&info, name).unwrap_or_default().to_owned()
 }
 
-/// Waits until one of them leads and the others have its stream; returns its number.
+/// Waits until one node is primary and all other nodes replicate from it. Returns the primary's index.
 #[track_caller]
 pub(crate) fn wait_until_one(nodes: &[Running], members: &[Member]) -> usize {
     let mut primary = None;

@@ -1,4 +1,4 @@
-//! What these tests share.
+//! Group setups and waits shared by these tests.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use almandine_tests::cluster::{Cluster, Formation, Plan};
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::Value;
 
-/// A busy machine may need long.
+/// Generous enough for a busy host.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What a replica says to writers.
+/// A replica's reply to a write.
 pub(crate) const READONLY: &str = "READONLY You can't write against a read only replica.";
 
 /// An error reply.
@@ -17,7 +17,7 @@ pub(crate) fn error(text: impl AsRef<str>) -> Value {
     Value::Error(text.as_ref().as_bytes().to_vec())
 }
 
-/// So many nodes that do not know each other.
+/// Starts `count` group nodes that do not know each other yet.
 #[track_caller]
 pub(crate) fn nodes(count: usize, args: &[&str]) -> Cluster {
     Plan::new()
@@ -26,7 +26,7 @@ pub(crate) fn nodes(count: usize, args: &[&str]) -> Cluster {
         .start(count)
 }
 
-/// A group of so many nodes, with its primary.
+/// Starts a group of `count` nodes. Returns it with the index of its primary.
 #[track_caller]
 pub(crate) fn group(count: usize, args: &[&str]) -> (Cluster, usize) {
     let group = nodes(count, args);
@@ -37,7 +37,7 @@ pub(crate) fn group(count: usize, args: &[&str]) -> (Cluster, usize) {
     (group, primary)
 }
 
-/// Waits until one of those that run leads, all others follow it, and all vote; returns the one.
+/// Waits until one running node is primary, the rest replicate from it, and all nodes are voters. Returns the primary.
 #[track_caller]
 pub(crate) fn wait_until_whole(group: &Cluster) -> usize {
     let mut primary = None;
@@ -58,7 +58,7 @@ pub(crate) fn wait_until_whole(group: &Cluster) -> usize {
     primary.expect("somebody leads")
 }
 
-/// The one that says that it leads, if it is one.
+/// Returns the primary, if exactly one running node reports that role.
 pub(crate) fn leading(group: &Cluster) -> Option<usize> {
     let leads = |number: &usize| group.group_field(*number, "role") == "master";
     let leading: Vec<usize> = group.running().into_iter().filter(leads).collect();
@@ -68,13 +68,13 @@ pub(crate) fn leading(group: &Cluster) -> Option<usize> {
     }
 }
 
-/// Whether a node has the stream of whoever listens at this port.
+/// Returns whether a node has a live replication link to `port`.
 pub(crate) fn follows(group: &Cluster, number: usize, port: u16) -> bool {
     group.group_field(number, "master_port") == port.to_string()
         && group.group_field(number, "master_link_status") == "up"
 }
 
-/// Waits until a node answers so.
+/// Repeats a command until it returns `reply`.
 #[track_caller]
 pub(crate) fn wait_for_answer(group: &Cluster, number: usize, line: &str, answer: &Value) {
     let has_come = wait_until(PATIENCE, || {

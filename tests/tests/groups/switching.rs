@@ -1,4 +1,4 @@
-//! FAILOVER, and REPLICAOF NO ONE said to a replica.
+//! FAILOVER, and REPLICAOF NO ONE on a replica.
 
 use almandine_tests::process::wait_until;
 use almandine_tests::resp::Value;

@@ -1,4 +1,4 @@
-//! Replicas of replicas, and who leads when the first one leaves.
+//! Chained replication, and promotion within a chain.
 
 use almandine_tests::contents::{fill, samples};
 use almandine_tests::load::Load;
@@ -7,7 +7,7 @@ use almandine_tests::resp::Client;
 
 use crate::stage::{PATIENCE, assert_same, field, follow, syncs, wait_for_link};
 
-/// The last one in the chain is a server of others where one is installed.
+/// The last server in the chain is Redis, if it is installed.
 #[test]
 fn a_chain_has_one_stream_and_goes_on_when_its_middle_leads() {
     let [mut first, mut second] = [TestNode::start(), TestNode::start()];
@@ -26,7 +26,7 @@ fn a_chain_has_one_stream_and_goes_on_when_its_middle_leads() {
     assert_same(&first, &third);
     let id = |server: &mut Client| field(server, "master_replid");
     assert_eq!(id(&mut first.client()), id(&mut third.client()));
-    // The middle leads: who followed it goes on under its new id, and so does who led before.
+    // Promote the middle node. Its replica and the old primary both resync partially under the new replication ID.
     second
         .client()
         .call(&["REPLICAOF", "NO", "ONE"])

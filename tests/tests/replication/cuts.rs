@@ -1,4 +1,4 @@
-//! Full copies that do not come to their end: the link breaks, the disk is full.
+//! Full resyncs that are interrupted by a broken link or a full disk.
 
 use almandine_tests::cuts::{Plan, run};
 use almandine_tests::process::{Server, Start, wait_until};
@@ -6,7 +6,7 @@ use almandine_tests::resp::Value;
 
 use crate::stage::{PATIENCE, field, follow};
 
-/// `cargo run -p almandine-tests -- cuts` plays more of it, with other servers too.
+/// `cargo run -p almandine-tests -- cuts` runs more rounds, and with other servers.
 #[test]
 fn a_copy_that_breaks_off_costs_nothing() {
     let Some(peer) = Server::redis_if_installed() else {

@@ -1,4 +1,4 @@
-//! A stream that has selected its database long ago: the files of replicas say which one it is.
+//! A replica's AOF records the selected database, even if the stream's last SELECT was long ago.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use almandine_tests::resp::Client;
 
 use crate::stage::{PATIENCE, assert_same, field, follow, syncs, wait_for_link, wait_for_offset};
 
-/// Replicas with files, that keep little in memory.
+/// Arguments for replicas with an AOF and a small backlog.
 const REPLICA: [&str; 6] = [
     "--appendonly",
     "yes",
@@ -40,7 +40,7 @@ fn rewrite(server: &Running) {
     assert_eq!(field(&mut client, "aof_last_bgrewrite_status"), "ok");
 }
 
-/// What `server` has in its file is what `expected` holds, for our node and for every other server at hand.
+/// Asserts that Almandine and each available peer load the AOF of `server` to the dataset of `expected`.
 #[track_caller]
 fn assert_file_holds(server: &Running, expected: &Running) {
     let expected = held_by(&mut expected.client());
@@ -67,7 +67,7 @@ fn copy_files(server: &Running, into: &Directory) {
     }
 }
 
-/// Waits until the files of the replica have everything.
+/// Waits until the replica's AOF reaches the primary's offset.
 #[track_caller]
 fn wait_for_file(primary: &Running, replica: &Running) {
     wait_for_offset(primary, replica);
@@ -110,7 +110,7 @@ fn play(more: &[&str]) {
     wait_for_file(&primary, &replica);
     assert_file_holds(&replica, &primary);
 
-    // A copy taken in the middle of the stream, of which a replica passes on what it has got.
+    // A sub-replica syncs in mid-stream and then receives the forwarded stream, which has no new SELECT.
     let proxy = Proxy::to(replica.address());
     follow(&below, proxy.address());
     wait_for_offset(&primary, &below);
@@ -118,7 +118,7 @@ fn play(more: &[&str]) {
     wait_for_file(&primary, &below);
     assert_file_holds(&below, &primary);
 
-    // Who is far behind is sent what the file holds of the stream, and nothing else of it.
+    // A replica beyond the backlog catches up from the AOF, and must receive only the bytes of the stream.
     proxy.close();
     write(&mut client, "missed");
     wait_for_file(&primary, &replica);

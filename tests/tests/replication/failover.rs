@@ -1,4 +1,4 @@
-//! FAILOVER: the place of a primary is handed over without the loss of an acknowledged write, or is not handed over at all.
+//! FAILOVER either switches roles without losing an acknowledged write, or leaves the roles unchanged.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,13 +13,11 @@ use crate::stage::{
     PATIENCE, assert_same, field, follow, follow_through_proxy, number, syncs, wait_for_link,
 };
 
-/// Connections that write.
 const WRITERS: usize = 4;
-/// Acknowledged writes before the failover begins.
+/// Acknowledged writes before the switchover starts.
 const BEFORE: u64 = 400;
 
-/// One connection that appends 0, 1, 2, ... to a list of its own, until it is told that another one leads. Returns how many
-/// were acknowledged and how many were sent.
+/// Appends 0, 1, 2, ... to `key` until it gets READONLY. Returns the numbers of acknowledged and of sent writes.
 fn write(address: SocketAddr, key: String, acknowledged: Arc<AtomicU64>) -> (usize, usize) {
     let mut client = Client::connect(address).expect("a connection");
     client.timeout(PATIENCE);
@@ -44,7 +42,7 @@ struct Writers {
 }
 
 impl Writers {
-    /// Begins to write; each call names the lists anew.
+    /// Starts the writers. `name` is the prefix of their keys.
     fn begin(address: SocketAddr, name: &str) -> Writers {
         let acknowledged = Arc::new(AtomicU64::new(0));
         let threads = (0..WRITERS).map(|writer| {
@@ -66,7 +64,7 @@ impl Writers {
         assert!(has_come, "the load goes on");
     }
 
-    /// Every writer has been told to stop; whoever leads now has what was acknowledged, in order, and nothing twice.
+    /// Joins the writers and asserts that `primary` has every acknowledged write, in order and exactly once.
     fn end(self, leader: &Running) {
         let mut client = leader.client();
         for (key, thread) in self.threads {
@@ -99,7 +97,7 @@ fn say(server: &Running, line: &str) -> String {
     reply.text().unwrap_or_else(|| format!("{reply:?}"))
 }
 
-/// Waits until `replica` is known to `primary` as one that has the stream.
+/// Waits until `primary` lists `replica` as online.
 #[track_caller]
 fn wait_for_replica(primary: &Running, replica: &Running) {
     wait_for_link(replica);
@@ -116,7 +114,7 @@ fn start(peer: Server) -> Running {
     start.run().unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Hands the place over from `old` to `new` while both are busy.
+/// Switches over from `old` to `new` under write load.
 #[track_caller]
 fn hand_over(old: &Running, new: &Running, order: &str, name: &str) {
     let writers = Writers::begin(old.address(), name);
@@ -155,7 +153,7 @@ fn the_place_is_handed_over_and_back_and_nothing_acknowledged_is_lost() {
     let full = syncs(&one).0;
     assert_eq!(full, 1);
     hand_over(&one, &other, "FAILOVER", "first");
-    // From here on the first one has counted its own copy.
+    // `hand_over` does not fit the way back, because the first node has already counted one full resync.
     let port = one.address().port();
     let order = format!("FAILOVER TO 127.0.0.1 {port} TIMEOUT 60000");
     let writers = Writers::begin(other.address(), "second");
@@ -175,7 +173,7 @@ fn the_place_is_handed_over_and_back_and_nothing_acknowledged_is_lost() {
     assert_eq!(value, Some(format!("127.0.0.1 {port}")));
 }
 
-/// The other replicas go on below the node that has led before, under the new id.
+/// The other replicas stay attached to the old primary and adopt the new replication ID.
 #[test]
 fn replicas_that_stay_below_go_on_without_a_copy() {
     let [mut one, mut two, mut three] = [TestNode::start(), TestNode::start(), TestNode::start()];
@@ -235,7 +233,7 @@ fn a_failover_that_waits_stops_writes_until_it_is_given_up() {
         say(&primary, "FAILOVER FORCE TIMEOUT 5"),
         "ERR FAILOVER with force option requires both a timeout and target HOST and IP."
     );
-    // It hears nothing any more, and does not know that.
+    // Stall the link without closing it.
     proxy.hold();
     say(&primary, "SET k before");
     assert_eq!(say(&primary, "FAILOVER"), "OK");
@@ -261,7 +259,7 @@ fn a_failover_that_waits_stops_writes_until_it_is_given_up() {
     assert_eq!(say(&primary, "FAILOVER ABORT"), "OK");
     assert_eq!(writer.receive().expect("OK").text().as_deref(), Some("OK"));
     assert_eq!(state(&primary), "no-failover");
-    // The same with an end of its own.
+    // This time the switchover ends by its timeout.
     let order = format!("FAILOVER TO 127.0.0.1 {port} TIMEOUT 50");
     assert_eq!(say(&primary, &order), "OK");
     writer.call(&["SET", "k", "later"]).expect("OK");
@@ -293,7 +291,7 @@ fn a_forced_failover_takes_place_though_something_is_missing() {
     assert_eq!(syncs(&replica), (1, 0), "what was too much is gone");
 }
 
-/// Nobody listens where the replica was: until somebody says ABORT, the node asks again and again.
+/// The target's port is closed, so the node keeps reconnecting until FAILOVER ABORT.
 #[test]
 fn a_failover_in_progress_can_be_aborted() {
     let mut primary = TestNode::start();
@@ -307,7 +305,7 @@ fn a_failover_in_progress_can_be_aborted() {
         number(&mut primary.client(), "connected_slaves") == 0
     });
     assert!(is_gone);
-    // A replica that only says that it listens there.
+    // A fake replica that announces the closed port.
     let mut liar = primary.client();
     liar.line(&format!("REPLCONF listening-port {port} capa eof"))
         .expect("OK");

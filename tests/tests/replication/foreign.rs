@@ -1,5 +1,5 @@
-//! A primary of others: scripts come as what they have written, libraries of functions as they are, and a command that is not
-//! ours stops the link, loudly, until the data can be held.
+//! Replication with Redis and Valkey: script effects, function libraries and newer types. An unsupported command or
+//! value stops the link with an error until it is removed from the primary.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -36,7 +36,7 @@ fn call(client: &mut Client, words: &[&[u8]]) -> Vec<u8> {
     reply.bytes().map(<[u8]>::to_vec).unwrap_or_default()
 }
 
-/// Scripts and functions that write.
+/// Runs scripts and functions that write.
 fn write(primary: &Running) {
     let client = &mut primary.client();
     let script = b"redis.call('SET', KEYS[1], ARGV[1]) return redis.call('INCR', 'count')";
@@ -54,7 +54,7 @@ fn write(primary: &Running) {
     call(client, &[b"SET", b"last", b"v"]);
 }
 
-/// Both know the same functions, and may call them if they only read.
+/// Asserts that both servers have the same functions and that the replica can call a read-only one.
 #[track_caller]
 fn assert_same_functions(primary: &Running, replica: &Running) {
     let stats = |server: &Running| server.client().line("FUNCTION STATS").expect("an answer");
@@ -78,14 +78,14 @@ fn what_scripts_write_and_libraries_of_functions_come_to_us() {
         assert_eq!(syncs(&primary), (1, 0), "the link stays");
         let refused = number(&mut replica.client(), "unexpected_error_replies");
         assert_eq!(refused, 0, "{}", replica.log());
-        // They stand in the file as well.
+        // Functions are stored in the AOF too.
         let address = primary.address();
         let replicaof = format!("{} {}", address.ip(), address.port());
         replica.restart(&["--replicaof", &replicaof]);
         assert_same(&primary, &replica);
         assert_same_functions(&primary, &replica);
         assert_eq!(syncs(&primary), (1, 1), "{}", replica.log());
-        // And in a copy of everything.
+        // They are also part of a full resync.
         let late = TestNode::start();
         follow(&late, primary.address());
         assert_same(&primary, &late);
@@ -115,7 +115,7 @@ fn what_our_scripts_write_and_our_libraries_go_to_others() {
 #[test]
 fn a_command_that_is_not_ours_stops_the_link_until_the_data_can_be_held() {
     for peer in Server::peers() {
-        // It passes on the name that it was told to use.
+        // The primary replicates the command under its new name.
         let primary = start_with(peer, &["--rename-command", "APPEND", "ADDTO"]);
         eprintln!("{}", primary.identity());
         let mut replica = TestNode::start();
@@ -142,8 +142,8 @@ fn a_command_that_is_not_ours_stops_the_link_until_the_data_can_be_held() {
     }
 }
 
-/// One key that we have no place for: what we have stays, in memory and in the file, and the primary is not asked for a copy again
-/// and again.
+/// If the primary has an unsupported key, the replica keeps its data in memory and on disk, and backs off between full
+/// resyncs.
 #[test]
 fn a_key_that_cannot_be_held_costs_nothing() {
     for peer in Server::newer_peers() {
@@ -177,7 +177,7 @@ fn a_key_that_cannot_be_held_costs_nothing() {
             assert_eq!(ours, Value::Array(vec![Value::bulk("ours")]));
         };
         ours(&replica);
-        // Whoever says it again has it tried at once.
+        // Repeating REPLICAOF retries immediately.
         let before = syncs(&primary).0;
         follow(&replica, primary.address());
         let is_tried = wait_until(PATIENCE, || syncs(&primary).0 > before);
@@ -190,8 +190,8 @@ fn a_key_that_cannot_be_held_costs_nothing() {
     }
 }
 
-/// Times of fields, in a copy of everything and in the stream, from a server and to it. Valkey sends them only to who has said
-/// that it reads them.
+/// Covers full resyncs and the stream in both directions. Valkey sends field TTLs only to replicas that announce
+/// support.
 #[test]
 fn fields_live_as_long_on_a_replica_as_on_its_primary() {
     for peer in Server::newer_peers() {
@@ -206,11 +206,11 @@ fn fields_live_as_long_on_a_replica_as_on_its_primary() {
         wait_for_link(&ours);
         let written = write_times(client);
         assert_same_times(&theirs, &ours, &written);
-        // Nothing is told of fields by a replica, nor does it take them out.
+        // A replica neither expires fields itself nor counts them as expired.
         let expired = number(&mut ours.client(), "expired_subkeys");
         assert_eq!(expired, 0);
         ours.client().line("REPLICAOF NO ONE").expect("OK");
-        // Or it might go on without a copy.
+        // Forces a full resync.
         client.line("FLUSHALL").expect("OK");
         follow(&theirs, ours.address());
         wait_for_link(&theirs);
@@ -220,7 +220,7 @@ fn fields_live_as_long_on_a_replica_as_on_its_primary() {
     }
 }
 
-/// Our replicas say `version` as Valkey's do, and keep the copy as a file.
+/// Almandine replicas send `version` like Valkey's but store the RDB as a file, so they add `capa rdb-redis`.
 #[test]
 fn a_copy_has_the_form_that_its_replica_reads() {
     let ours = TestNode::start();
@@ -243,7 +243,7 @@ fn a_copy_has_the_form_that_its_replica_reads() {
     }
 }
 
-/// As `redis-cli --replica` and tools that capture changes do.
+/// `redis-cli --replica` and change data capture tools use SYNC.
 #[test]
 fn who_has_said_sync_is_not_expected_to_acknowledge() {
     let mut ours = TestNode::start_with(&["--repl-timeout", "1"]);
@@ -256,7 +256,7 @@ fn who_has_said_sync_is_not_expected_to_acknowledge() {
         stream
     };
     let _listener = attach(b"SYNC\r\n");
-    // Two in a row that owe acknowledgements are given up meanwhile.
+    // Meanwhile, two successive PSYNC replicas time out because they never acknowledge.
     for _ in 0..2 {
         let mut silent = attach(b"PSYNC ? -1\r\n");
         silent.read_to_end(&mut Vec::new()).expect("the end");
@@ -265,7 +265,7 @@ fn who_has_said_sync_is_not_expected_to_acknowledge() {
     assert!(wait_until(PATIENCE, is_left));
 }
 
-/// Gives fields times in every way; returns the keys.
+/// Sets field TTLs with each relevant command. Returns the keys.
 fn write_times(client: &mut Client) -> Vec<&'static str> {
     for line in [
         "HSET copied h 1",
@@ -288,7 +288,7 @@ fn write_times(client: &mut Client) -> Vec<&'static str> {
     vec!["copied", "streamed", "gone", "rest"]
 }
 
-/// Waits until what has expired has gone everywhere.
+/// Waits for the short TTLs to expire on both servers, then compares their data and field TTLs.
 #[track_caller]
 fn assert_same_times(primary: &Running, replica: &Running, keys: &[&str]) {
     let held = |server: &Running| {
@@ -313,7 +313,7 @@ fn assert_same_times(primary: &Running, replica: &Running, keys: &[&str]) {
     assert_eq!(held(primary), held(replica));
 }
 
-/// Vector sets, in a copy of everything and in the stream, from Redis and to it. What is reduced is so by the matrix that the copy brings.
+/// Covers full resyncs and the stream in both directions. REDUCE must use the projection matrix from the RDB.
 #[test]
 fn vector_sets_are_the_same_on_both_sides() {
     let Some(redis) = Server::newest_redis_if_installed() else {
@@ -335,14 +335,14 @@ fn vector_sets_are_the_same_on_both_sides() {
     wait_for_link(&theirs);
     let client = &mut ours.client();
     change_vectors(client, "back");
-    // Redis keeps this to itself.
+    // Redis does not replicate an update of an existing element.
     client
         .line("VADD vectors:Q8 VALUES 9 9 8 7 6 5 4 3 2 127 back")
         .expect("0");
     assert_same(&ours, &theirs);
 }
 
-/// Puts an element of this name into a few sets, and takes others out.
+/// Adds an element called `name` to several vector sets, then creates and modifies a set of that name.
 fn change_vectors(client: &mut Client, name: &str) {
     for line in [
         format!("VADD vectors:Q8 VALUES 9 127 2 3 4 5 6 7 8 9 {name} CAS SETATTR {{}}"),

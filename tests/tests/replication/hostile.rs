@@ -1,4 +1,4 @@
-//! A primary that sends garbage of every kind: the node says what was wrong with it, and lives.
+//! A primary that sends garbage: the replica logs the problem and keeps running.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener};
@@ -11,13 +11,13 @@ use almandine_tests::resp::Value;
 
 use crate::stage::{PATIENCE, follow};
 
-/// What it sends to whoever connects, whatever that one says, and what its replica says about it.
+/// The bytes that the fake primary sends, and the text that the replica must log.
 struct Case {
     sent: Vec<u8>,
     said: &'static str,
 }
 
-/// Answers to PING, and to REPLCONF three times, of which a Redis does not know the last.
+/// Replies to PING and three REPLCONFs. Redis rejects the last one.
 const GREETING: &[u8] = b"+PONG\r\n+OK\r\n+OK\r\n-ERR Unrecognized REPLCONF option: version\r\n";
 const COPY: &[u8] = b"+FULLRESYNC 0123456789012345678901234567890123456789 1000\r\n";
 const MARK: &[u8] = b"$EOF:mmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmm\r\n";
@@ -119,7 +119,7 @@ fn streams() -> Vec<Case> {
     ]
 }
 
-/// Sends every connection the script of the hour, and closes it when its end is read.
+/// Starts a fake primary that sends the current script to each connection and then closes it.
 fn primary() -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let address = listener.local_addr().expect("a bound address");
@@ -128,7 +128,7 @@ fn primary() -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let script = told.lock().expect("nobody panics with it").clone();
-            // The node may have heard enough before everything is written.
+            // The node may disconnect before everything is written.
             let _ = stream.write_all(&script);
             let _ = stream.shutdown(Shutdown::Write);
             let _ = stream.read_to_end(&mut Vec::new());

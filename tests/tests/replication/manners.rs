@@ -1,4 +1,4 @@
-//! What a primary waits for and refuses, what both sides show of each other.
+//! Client-visible replication behaviour: `min-replicas-to-write`, WAIT, status reporting, pub/sub and stream errors.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -86,7 +86,7 @@ fn both_sides_show_each_other_and_can_be_killed() {
     assert!(said(&mut above, "CLIENT LIST TYPE replica").contains(" flags=S "));
     assert!(said(&mut below, "CLIENT LIST TYPE master").contains(" flags=M "));
     for (client, kind) in [(&mut above, "replica"), (&mut below, "master")] {
-        // Whoever was killed a moment ago may not be back yet.
+        // The link killed in the previous round may not have reconnected yet.
         let is_killed = wait_until(PATIENCE, || {
             let killed = client.line(&format!("CLIENT KILL TYPE {kind}"));
             killed.expect("a number").integer() == Some(1)
@@ -99,14 +99,13 @@ fn both_sides_show_each_other_and_can_be_killed() {
     }
 }
 
-/// What a subscriber is told next.
 fn heard(subscriber: &mut Client) -> Vec<String> {
     let message = subscriber.receive().expect("a message");
     let words = message.elements().expect("a message");
     words.iter().filter_map(Value::text).collect()
 }
 
-/// Publishes to `primary` what a subscriber of `replica` must hear.
+/// Asserts that messages published on `primary` reach a subscriber of `replica`.
 #[track_caller]
 fn assert_hears(primary: &Running, replica: &Running) {
     let mut subscriber = replica.client();
@@ -147,7 +146,7 @@ fn subscribers_of_replicas_hear_what_is_published_to_the_primary() {
         [(); 2].map(|()| TestNode::start_with(&["--appendonly", "yes"]));
     primary.announce_lost_links();
     replica.announce_lost_links();
-    // Who is alone writes no message down.
+    // Without replicas, messages are not written to the journal.
     primary.client().line("PUBLISH news nobody").expect("0");
     assert_eq!(number(&mut primary.client(), "master_repl_offset"), 0);
     follow(&replica, primary.address());
@@ -180,7 +179,7 @@ fn subscribers_of_replicas_hear_what_is_published_to_the_primary() {
     }
 }
 
-/// What we cannot carry out though the primary did ends the link, and is told with its place in the stream.
+/// A replicated command that fails closes the link, and the error reports its stream offset.
 #[test]
 fn a_refused_request_of_the_stream_ends_the_link() {
     let mut replica = TestNode::start();
@@ -234,7 +233,7 @@ fn a_refused_request_of_the_stream_ends_the_link() {
 fn reads_on_a_replica_see_the_write_just_before() {
     const READS: usize = 500;
     for appendonly in ["yes", "no"] {
-        // As by default, the shard's thread carries the clients.
+        // Keep the clients on the shard's thread, as in the default configuration.
         let args = ["--appendonly", appendonly, "--thread-busy-limit", "90"];
         let (mut primary, replica) = (TestNode::start_with(&args), TestNode::start_with(&args));
         primary.announce_lost_links();

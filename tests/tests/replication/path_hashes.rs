@@ -1,4 +1,4 @@
-//! Path hashes in the files of a node and with its replica: no other server takes them so far.
+//! Persistence and replication of path hashes, between Almandine nodes only: no other server accepts them yet.
 
 use almandine_tests::contents::{differences, fill, held_by, path_hashes};
 use almandine_tests::process::{TestNode, wait_until};

@@ -1,4 +1,4 @@
-//! Servers of others as our replicas and as our primary.
+//! Redis and Valkey as replicas and as the primary of an Almandine node.
 
 use almandine_tests::contents::{fill, samples};
 use almandine_tests::load::Load;
@@ -6,9 +6,9 @@ use almandine_tests::process::{Identity, Proxy, Running, Server, Start, TestNode
 
 use crate::stage::{PATIENCE, assert_same, field, follow, number, syncs, wait_for_link};
 
-/// How often a link is cut: of the first server, and of each further one.
+/// Number of disconnects for the first peer, and for each further one.
 const CUTS: [i64; 2] = [20, 5];
-/// Bytes of the stream between two cuts.
+/// Stream bytes between two disconnects.
 const BETWEEN_CUTS: i64 = 20_000;
 
 fn start(peer: Server) -> Running {
@@ -17,7 +17,7 @@ fn start(peer: Server) -> Running {
     running.unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Follows while `primary` is busy, through a connection that is cut again and again, and compares both in the end.
+/// Replicates under load through a proxy that disconnects repeatedly, then compares both servers.
 #[track_caller]
 fn play(primary: &Running, replica: &Running, weakest: &Identity, (seed, cuts): (u64, i64)) {
     fill(&mut primary.client(), &samples());
@@ -32,7 +32,7 @@ fn play(primary: &Running, replica: &Running, weakest: &Identity, (seed, cuts): 
             number(&mut client, "master_repl_offset") > before + BETWEEN_CUTS
         });
         assert!(has_gone_on, "the load goes on");
-        // Or what it lags behind would grow from cut to cut, beyond any backlog.
+        // Otherwise the lag would grow with each disconnect until it exceeds the backlog.
         let keeps_up = wait_until(PATIENCE, || {
             number(&mut follower, "slave_repl_offset") >= before
         });
@@ -61,7 +61,7 @@ fn play(primary: &Running, replica: &Running, weakest: &Identity, (seed, cuts): 
     assert_eq!(partial, cuts, "partial resyncs");
 }
 
-/// Seeds, and how often the link is cut.
+/// Returns a seed and a number of disconnects for each peer.
 fn plans(seed: u64) -> impl Iterator<Item = (u64, i64)> {
     let [first, further] = CUTS;
     (seed..).zip(std::iter::once(first).chain(std::iter::repeat(further)))

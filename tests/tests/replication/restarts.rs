@@ -1,4 +1,4 @@
-//! Whoever is killed goes on where it has stopped, as far as its append-only file tells.
+//! After a restart, primaries and replicas resume replication from their persisted offset.
 
 use std::time::{Duration, Instant};
 
@@ -14,10 +14,10 @@ use crate::stage::{
 };
 
 const WITH_FILE: [&str; 2] = ["--appendonly", "yes"];
-/// All that is written while a replica starts on a machine that is busy with other things.
+/// Large enough for all writes made while a replica restarts on a busy host.
 const LARGE_BACKLOG: [&str; 2] = ["--repl-backlog-size", "256mb"];
 
-/// A node that may be killed while it writes.
+/// Starts a node with an AOF that is allowed to have a torn tail.
 fn with_file() -> TestNode {
     let mut node = TestNode::start_with(&WITH_FILE);
     node.announce_torn_end();
@@ -64,7 +64,7 @@ fn a_primary_that_was_killed_is_followed_on_by_who_has_no_more_than_its_file() {
         wait_for_link(&replica);
         assert!(load.end() > 0);
         wait_for_offset(&primary, &replica);
-        // The reply to the last write says that the file has it.
+        // The reply proves that the write is in the AOF.
         primary.client().call(&["SET", "last", "1"]).expect("OK");
         wait_for_offset(&primary, &replica);
         primary.restart(&[]);
@@ -96,7 +96,7 @@ fn a_replica_that_was_away_when_the_primary_was_killed_gets_what_it_missed_from_
     assert_eq!(syncs(&primary), (0, 1));
 }
 
-/// How long from the moment that both answer until the stream flows again.
+/// Returns the time from now until replication has resumed.
 fn resumption(primary: &Running, replica: &Running, syncs_before: i64) -> Duration {
     let began = Instant::now();
     let (mut above, mut below) = (primary.client(), replica.client());
@@ -109,7 +109,7 @@ fn resumption(primary: &Running, replica: &Running, syncs_before: i64) -> Durati
     began.elapsed()
 }
 
-/// A second at most on a machine with time to spare; `--nocapture` shows how long it took.
+/// Takes at most a second on an idle host. `--nocapture` shows the times.
 #[test]
 fn the_stream_flows_again_soon_whoever_was_killed() {
     let mut primary = with_file();
@@ -140,7 +140,7 @@ fn the_stream_flows_again_soon_whoever_was_killed() {
     assert_same(&primary, &replica);
 }
 
-/// The file is begun while the node runs: its manifest says whose stream it is as well.
+/// The manifest of an AOF enabled at runtime also records the replication ID.
 #[test]
 fn a_file_that_was_begun_late_is_known_to_replicas_too() {
     let mut primary = TestNode::start();
@@ -164,7 +164,7 @@ fn a_file_that_was_begun_late_is_known_to_replicas_too() {
     assert_eq!(syncs(&primary), (0, 1));
 }
 
-/// A primary whose replica stands still and lacks something is told to end.
+/// Sends SIGTERM to a primary whose replica is frozen and lagging.
 fn end_with_a_frozen_replica(timeout: &str) -> (TestNode, TestNode) {
     let mut primary = TestNode::start_with(&["--shutdown-timeout", timeout]);
     let mut replica = TestNode::start();

@@ -1,4 +1,4 @@
-//! Replicas that fall behind: the append-only file of the primary has what its backlog has given up. Without one, a full
+//! Lagging replicas catch up from the primary's AOF once the backlog no longer covers them. Without an AOF, a full
 //! resync spills to disk, and a replica that is too slow for that is disconnected.
 
 use almandine_tests::contents::{fill, samples};
@@ -9,7 +9,7 @@ use crate::stage::{
     wait_for_offset,
 };
 
-/// A primary that keeps little in memory and would drop who lags, if there were no file.
+/// A primary with a small backlog, which would disconnect lagging replicas if it had no AOF.
 const PRIMARY: [&str; 8] = [
     "--appendonly",
     "yes",
@@ -21,7 +21,7 @@ const PRIMARY: [&str; 8] = [
     "0",
 ];
 
-/// Writes so much that no backlog reaches back over it.
+/// Writes much more than the backlog holds.
 fn write(primary: &Running, round: usize) {
     let mut client = primary.client();
     client.timeout(PATIENCE);
@@ -55,20 +55,20 @@ fn rewrite(primary: &Running) {
     assert!(is_done);
 }
 
-/// `replica` follows `primary` and goes away, and later is there and takes nothing.
+/// Checks that `replica` catches up without a full resync, first after a disconnect and then after a stall.
 fn play(primary: &Running, replica: &Running) {
     fill(&mut primary.client(), &samples());
     let proxy = Proxy::to(primary.address());
     follow(replica, proxy.address());
     wait_for_link(replica);
     assert_same(primary, replica);
-    // Away for long.
+    // Disconnected for more writes than the backlog holds.
     proxy.close();
     write(primary, 1);
     proxy.open();
     assert_same(primary, replica);
     assert_eq!(syncs(primary), (1, 1), "{}", primary.log());
-    // There and silent, for longer than the limit of its buffer allows.
+    // Connected but stalled, beyond its output buffer limit.
     proxy.hold();
     for round in 2..5 {
         write(primary, round);
@@ -111,7 +111,7 @@ fn servers_of_others_get_from_our_file_what_the_backlog_has_given_up() {
     }
 }
 
-/// The primary was killed and begins with its file: all of that is within reach, not only what its backlog holds.
+/// After a restart, the entire AOF is available for partial resyncs, not just the backlog.
 #[test]
 fn a_primary_that_was_killed_serves_all_of_its_file() {
     let mut primary = TestNode::start_with(&PRIMARY);
@@ -129,14 +129,14 @@ fn a_primary_that_was_killed_serves_all_of_its_file() {
     assert_eq!(syncs(&primary), (0, 1));
 }
 
-/// What a replica cannot take at once while nobody carries it on.
+/// Keeps the snapshot too large for the socket buffers of a stalled link, and the backlog small.
 const COPY: [&str; 4] = ["--rdbcompression", "no", "--repl-backlog-size", "16384"];
-/// Bytes of the copy that come through.
+/// Bytes of the snapshot that the proxy forwards before it stalls.
 const CARRIED: usize = 1 << 20;
-/// Bytes that are written while a copy stands still.
+/// Bytes written while a full resync is stalled.
 const WRITTEN: usize = 200 << 20;
 
-/// A replica that takes only the beginning of its copy while much is written: as much as that is not kept for it in memory.
+/// Stalls a full resync under heavy writes, and asserts that the primary buffers no more than `limit` bytes in memory.
 fn play_copy(primary: &Running, replica: &Running, limit: i64) -> Proxy {
     let mut client = primary.client();
     client.timeout(PATIENCE);
@@ -153,7 +153,7 @@ fn play_copy(primary: &Running, replica: &Running, limit: i64) -> Proxy {
     for _ in 0..WRITTEN / value.len() {
         client.call(&["SET", "written", &value]).expect("OK");
         let kept = number(&mut client, "repl_backlog_histlen");
-        // And what one request adds.
+        // Allow for one more request.
         assert!(kept < limit + (2 << 20), "{kept} bytes are kept");
     }
     let grown = primary.resident_bytes().saturating_sub(before);
@@ -184,7 +184,7 @@ fn a_copy_that_stands_still_is_given_up_before_memory_is_full_and_begun_anew() {
     assert_eq!(syncs(&primary), (2, 0));
 }
 
-/// Starts a full resync whose link stops after [`CARRIED`] bytes.
+/// Starts a full resync whose link stalls after [`STALL_AFTER`] bytes.
 fn stall_full_resync(primary: &mut TestNode, replica: &mut TestNode) -> Proxy {
     primary.announce_lost_links();
     replica.announce_lost_links();

@@ -1,4 +1,4 @@
-//! What these tests share: fields of INFO, waiting until one server has what another has, comparing both.
+//! Shared test support: reading INFO fields, waiting for replication and comparing datasets.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use almandine_tests::contents::{Content, Contents, differences, held_by};
 use almandine_tests::process::{Proxy, Running, TestNode, wait_for, wait_until};
 use almandine_tests::resp::{Client, info_field};
 
-/// A busy machine may need long.
+/// Generous enough for a busy host.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A field of INFO; empty if there is none.
@@ -17,7 +17,7 @@ pub(crate) fn field(client: &mut Client, name: &str) -> String {
     info_field(&info, name).unwrap_or_default().to_owned()
 }
 
-/// A field of INFO that is a number.
+/// Returns a numeric INFO field.
 #[track_caller]
 pub(crate) fn number(client: &mut Client, name: &str) -> i64 {
     let text = field(client, name);
@@ -25,7 +25,7 @@ pub(crate) fn number(client: &mut Client, name: &str) -> i64 {
         .unwrap_or_else(|_| panic!("{name} is {text:?}"))
 }
 
-/// How often a primary has sent all data, and how often it could go on.
+/// Returns the numbers of full and partial resyncs that a primary has served.
 pub(crate) fn syncs(server: &Running) -> (i64, i64) {
     let mut client = server.client();
     (
@@ -34,7 +34,7 @@ pub(crate) fn syncs(server: &Running) -> (i64, i64) {
     )
 }
 
-/// Has `replica` follow whoever listens at `address`.
+/// Sends REPLICAOF with `address` to `replica`.
 #[track_caller]
 pub(crate) fn follow(replica: &Running, address: SocketAddr) {
     let (ip, port) = (address.ip().to_string(), address.port().to_string());
@@ -42,7 +42,7 @@ pub(crate) fn follow(replica: &Running, address: SocketAddr) {
     assert!(!reply.expect("an answer").is_error());
 }
 
-/// Has `replica` follow `primary` through a connection that a test cuts, of which both may complain.
+/// Links `replica` to `primary` through a proxy, and allows both to log lost links.
 #[track_caller]
 pub(crate) fn follow_through_proxy(primary: &mut TestNode, replica: &mut TestNode) -> Proxy {
     primary.announce_lost_links();
@@ -78,7 +78,8 @@ pub(crate) fn wait_for_offset(primary: &Running, replica: &Running) {
     );
 }
 
-/// What a server holds, but for consumers without pending entries: of those that read in vain only our node tells replicas.
+/// Returns a server's dataset without stream consumers that have no pending entries. Only Almandine replicates
+/// consumers created by an empty read.
 fn told_by(server: &Running) -> Contents {
     let mut all = held_by(&mut server.client());
     for held in all.values_mut() {
@@ -91,8 +92,8 @@ fn told_by(server: &Running) -> Contents {
     all
 }
 
-/// Waits until `replica` has everything that `primary` has, then compares them. Keys may expire while they are read: what
-/// differs is looked at again.
+/// Waits until `replica` has caught up, then compares the datasets. Retries because keys may expire during the
+/// comparison.
 #[track_caller]
 pub(crate) fn assert_same(primary: &Running, replica: &Running) {
     let mut found = Vec::new();

@@ -1,22 +1,22 @@
-//! The folders within the packages of `node` stand in the order in which the manual lists them.
+//! Checks that modules in the `node` packages follow the layering in `docs/architecture.md`.
 
 use std::collections::BTreeSet;
 use std::fs;
 
 use crate::{DRAWING, Source, none, root, sources};
 
-/// What the manual calls the files that lie directly in a listed folder. `lib.rs` and `mod.rs` only list the others.
+/// The layer name for files directly in a listed folder. `lib.rs` and `mod.rs` only declare modules and are exempt.
 const FILES: &str = "*.rs";
 
-/// A row of the manual's table.
+/// A row of the layering table.
 struct Layers {
     folder: String,
-    /// From the top.
+    /// Layer names, highest first.
     names: Vec<String>,
 }
 
 impl Layers {
-    /// ``| `folder` | `a` → `b` |``
+    /// Parses a row of the form ``| `folder` | `a` → `b` |``.
     fn of_row(row: &str) -> Option<Layers> {
         let mut quoted = row.split('`').skip(1).step_by(2).map(str::to_owned);
         let folder = quoted.next().filter(|_| row.contains(" → "))?;
@@ -24,7 +24,7 @@ impl Layers {
         Some(Layers { folder, names })
     }
 
-    /// The layer of a path from the root of the workspace, which ends with the name of a file or of a module.
+    /// Returns the layer of a workspace-relative file or module path.
     fn layer_of<'a>(&self, path: &'a str) -> Option<&'a str> {
         let rest = path.strip_prefix(&self.folder)?.strip_prefix('/')?;
         let first = rest.split('/').next()?;
@@ -35,7 +35,7 @@ impl Layers {
         }
     }
 
-    /// What `source` names above its own layer.
+    /// Returns an error for each reference from `source` to a higher layer.
     fn upwards(&self, source: &Source) -> Vec<String> {
         let place = |name: &str| self.names.iter().position(|known| known == name);
         let Some(own) = self.layer_of(&source.path) else {
@@ -50,7 +50,7 @@ impl Layers {
     }
 }
 
-/// What the product code of a file names by `crate::` and `super::`, as paths from the root of the workspace.
+/// Returns the `crate::` and `super::` references in a file's non-test code, as workspace-relative paths.
 fn named_paths(source: &Source) -> BTreeSet<String> {
     let module = source.path.trim_end_matches(".rs").trim_end_matches("/mod");
     let code: String = source.product().map(|(_, line)| line.trim()).collect();
@@ -77,7 +77,7 @@ fn named_paths(source: &Source) -> BTreeSet<String> {
     paths
 }
 
-/// The paths that `a::{b, c::{d, e}}` at the beginning of a text stands for, and what follows.
+/// Expands a leading use tree such as `a::{b, c::{d, e}}`. Returns its paths and the remaining text.
 fn expand(text: &str) -> (Vec<String>, &str) {
     let end = text.find(|c: char| !c.is_alphanumeric() && !"_:".contains(c));
     let (prefix, mut rest) = text.split_at(end.unwrap_or(text.len()));

@@ -1,5 +1,5 @@
-//! The rules of the house that no compiler checks: which crate names what, what product code does without, how long files
-//! are, where tests wait.
+//! Codebase rules that the compiler does not check: where dependencies may be used, forbidden APIs, file length and
+//! sleeps in tests.
 
 mod folders;
 
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A crate of others, and the files (or directories, ending in `/`) of the product that may name it.
+/// A third-party crate, and the product files (or directories, ending in `/`) that may use it.
 struct Dependency {
     name: &'static str,
     places: &'static [&'static str],
@@ -17,11 +17,11 @@ const fn dependency(name: &'static str, places: &'static [&'static str]) -> Depe
     Dependency { name, places }
 }
 
-/// Every dependency on others. A new one, or a new place, is a decision that is written down here.
+/// All third-party dependencies. Adding one, or using one in a new location, requires an entry here.
 const DEPENDENCIES: &[Dependency] = &[
     dependency(
         "actix",
-        // The root of the crate starts the root of the tree.
+        // The crate root starts the root actor.
         &["node/src/actors/", "node/src/lib.rs"],
     ),
     dependency(
@@ -37,7 +37,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/tls/src/credentials.rs",
         ],
     ),
-    // Passwords in HTTP, and what browsers are told of the page.
+    // HTTP basic authentication and the status page's content hashes.
     dependency("base64", &["node/engine/src/monitoring/"]),
     dependency(
         "bitflags",
@@ -76,8 +76,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "storage/src/vector/loading.rs",
         ],
     ),
-    // Numbers that were never used before begin each connection of the bus; its frames are authenticated. ACL GENPASS gives
-    // passwords.
+    // Nonces for cluster bus authentication, and ACL GENPASS.
     dependency(
         "getrandom",
         &[
@@ -97,10 +96,10 @@ const DEPENDENCIES: &[Dependency] = &[
     ),
     dependency("httparse", &["node/src/actors/http/"]),
     dependency("httpdate", &["node/src/actors/http/"]),
-    // The stack that a script rests on when it takes long.
+    // A separate stack, so that a slow script can be suspended.
     dependency("corosensei", &["node/lua/src/"]),
     dependency("hdrhistogram", &["node/engine/src/stats/"]),
-    // A second way to the clients, and all that is unsafe about it.
+    // The alternative client transport, including all of its unsafe code.
     dependency("io_uring", &["node/src/actors/connection/ring/"]),
     dependency(
         "itoa",
@@ -138,7 +137,7 @@ const DEPENDENCIES: &[Dependency] = &[
         ],
     ),
     dependency("mlua_sys", &["node/lua/src/"]),
-    // Adds up products, counts and combines bits by the instructions that the processor has.
+    // Selects dot product and bit operation kernels by CPU feature.
     dependency(
         "multiversion",
         &[
@@ -153,12 +152,12 @@ const DEPENDENCIES: &[Dependency] = &[
     dependency("raft", &["cluster/src/raft/", "cluster/src/record.rs"]),
     // Certificates for tests.
     dependency("rcgen", &[]),
-    // Patterns of strangers, in linear time.
+    // Matches untrusted patterns in linear time.
     dependency("regex", &["node/engine/src/commands/array/"]),
-    // A client that we did not write, for tests.
+    // A third-party client for tests.
     dependency("redis", &[]),
     dependency("rmp_serde", &["cluster/src/raft/state.rs"]),
-    // What is encrypted, and by whom, is said in one package.
+    // TLS is confined to one package.
     dependency("rustls", &["node/tls/src/"]),
     dependency("serde", &["cluster/src/", "node/engine/src/monitoring/"]),
     dependency("serde_json", &["node/engine/src/monitoring/"]),
@@ -172,7 +171,7 @@ const DEPENDENCIES: &[Dependency] = &[
             "node/lua/src/api.rs",
         ],
     ),
-    // The state of the cluster; no type of it leaves the vault.
+    // Stores the cluster state. No sled type leaves the metadata store.
     dependency("sled", &["storage/src/vault/"]),
     dependency("slog", &["cluster/src/raft/mod.rs"]),
     dependency(
@@ -193,7 +192,7 @@ const DEPENDENCIES: &[Dependency] = &[
     ),
 ];
 
-/// What a crate's product code must not name, by its invariants.
+/// APIs that each crate's invariants forbid in its product code.
 const ABSENCES: &[(&str, &[&str])] = &[
     (
         "protocol/src/",
@@ -229,7 +228,7 @@ const ABSENCES: &[(&str, &[&str])] = &[
     ("node/tls/src/", ACTORS),
 ];
 
-/// What only actors have: sockets, threads, timers.
+/// APIs reserved for actors: sockets, threads and timers.
 const ACTORS: &[&str] = &[
     "TcpStream",
     "TcpListener",
@@ -242,9 +241,9 @@ const ACTORS: &[&str] = &[
     "tokio",
 ];
 
-/// Lines of a file; the longer ones below may only shrink.
+/// Maximum lines per file. The exceptions in `LONG_FILES` may only shrink.
 const LINES_MAX: usize = 600;
-/// How far a limit below may lie above its file, so that not every edit must touch it.
+/// How far an exception's limit may exceed the file's length, so that not every edit has to update it.
 const SLACK: usize = 100;
 const LONGER: &[(&str, usize)] = &[
     ("storage/src/entry.rs", 700),
@@ -285,7 +284,7 @@ const SLEEPERS: &[(&str, &str)] = &[
     ),
 ];
 
-/// `expect`s for each thousand lines of product code; each says why it cannot fail.
+/// Maximum `expect` calls per thousand lines of product code. Each states why it cannot fail.
 const EXPECTS_PER_THOUSAND: usize = 4;
 
 /// The folders of the packages of the workspace.
@@ -303,28 +302,27 @@ const PACKAGES: &[&str] = &[
     "tests",
 ];
 
-/// Where the packages are drawn. A line is a package and those that it names, all of them drawn further down.
+/// The page with the package diagram. Each line lists a package and its dependencies, which must all appear below it.
 const DRAWING: &str = "docs/architecture.md";
 const ARROW: &str = "──▶";
 
 /// A source file of the workspace.
 struct Source {
-    /// Its package.
     package: &'static str,
-    /// From the root of the workspace on.
+    /// Relative to the workspace root.
     path: String,
     text: String,
 }
 
 impl Source {
-    /// The lines with their numbers, without those that are comments.
+    /// Returns the numbered lines, without comments.
     fn code(&self) -> impl Iterator<Item = (usize, &str)> {
         (1..)
             .zip(self.text.lines())
             .filter(|(_, line)| !line.trim_start().starts_with("//"))
     }
 
-    /// The lines that the product is made of: nothing of tests, which stand last in a file.
+    /// Returns the code lines before the file's test module.
     fn product(&self) -> impl Iterator<Item = (usize, &str)> {
         let is_test = self.is_test();
         let end = match is_test {
@@ -334,7 +332,7 @@ impl Source {
         self.code().take_while(move |(number, _)| *number < end)
     }
 
-    /// The lines of tests.
+    /// Returns the lines of test code.
     fn tests(&self) -> impl Iterator<Item = (usize, &str)> {
         let start = match self.is_test() {
             true => 1,
@@ -343,7 +341,7 @@ impl Source {
         self.code().skip_while(move |(number, _)| *number < start)
     }
 
-    /// Whether nothing of it is in the product.
+    /// Returns whether the entire file is test code.
     fn is_test(&self) -> bool {
         let is_harness = self.path.starts_with("tests/");
         let name = self.path.rsplit('/').next().unwrap_or_default();
@@ -374,7 +372,7 @@ fn sources() -> Vec<Source> {
         collect(&root().join(package), package, package, &mut sources);
     }
     assert!(sources.len() > 100, "the sources are found");
-    // This file names everything that it looks for.
+    // This file contains every pattern that it searches for.
     sources.retain(|source| source.path != "tests/tests/tidy/main.rs");
     sources.sort_by(|a, b| a.path.cmp(&b.path));
     sources
@@ -386,7 +384,7 @@ fn collect(dir: &Path, name: &str, package: &'static str, sources: &mut Vec<Sour
         let file = path.file_name().expect("a name").to_string_lossy();
         let name = format!("{name}/{file}");
         if path.is_dir() {
-            // Packages within this one are looked at by themselves; a target directory is no source.
+            // Nested packages are collected separately, and `target` has no sources.
             if file != "target" && !PACKAGES.contains(&name.as_str()) {
                 collect(&path, &name, package, sources);
             }
@@ -407,7 +405,7 @@ fn none(what: &str, found: Vec<String>) {
     assert!(found.is_empty(), "{what}:\n{}", found.join("\n"));
 }
 
-/// Whether `line` names the crate or path `name`: as a whole word, followed by `::`, `;` or `!`.
+/// Returns whether `line` refers to the crate or path `name`: as a separate word followed by `::`, `;` or `!`.
 fn names(line: &str, name: &str) -> bool {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     line.match_indices(name).any(|(at, _)| {
@@ -418,7 +416,7 @@ fn names(line: &str, name: &str) -> bool {
     })
 }
 
-/// `use name;`, `use name as other;`
+/// Matches `use name;` and `use name as other;`.
 fn is_used(line: &str, after: &str) -> bool {
     let ends = after.starts_with(';') || after.starts_with(" as ");
     line.trim_start().starts_with("use ") && ends
@@ -461,7 +459,6 @@ fn every_dependency_has_its_place() {
     );
 }
 
-/// What a crate asks for and does not name is built for nothing.
 #[test]
 fn crates_name_what_they_depend_on() {
     let sources = sources();
@@ -486,7 +483,8 @@ fn is_ours(dependency: &str) -> bool {
     dependency.starts_with("almandine_")
 }
 
-/// A package and those that it names, as [`DRAWING`] shows them: by the last part of their folders.
+/// Parses the diagram in [`ARCHITECTURE_PAGE`] into packages and their dependencies, each named by its last path
+/// component.
 fn drawn() -> Vec<(String, BTreeSet<String>)> {
     let text = fs::read_to_string(root().join(DRAWING)).expect("a manual");
     let arrows = text.lines().filter_map(|line| line.split_once(ARROW));
@@ -503,7 +501,7 @@ fn drawn() -> Vec<(String, BTreeSet<String>)> {
         .collect()
 }
 
-/// Who may know whom: a package names only those that are drawn below it, and is drawn with all that it names.
+/// The diagram must match the manifests, and a package may depend only on packages below it.
 #[test]
 fn arrows_between_packages_point_downwards() {
     let drawn = drawn();
@@ -538,7 +536,7 @@ fn arrows_between_packages_point_downwards() {
     none("arrows between packages", wrong);
 }
 
-/// The names in a section of a manifest, as code spells them.
+/// Returns the crate names in a manifest section, with `-` replaced by `_`.
 fn manifest(path: &Path, section: &str) -> Vec<String> {
     let text = fs::read_to_string(root().join(path)).expect("a manifest");
     let lines = text.lines().skip_while(|line| *line != section).skip(1);
@@ -621,7 +619,7 @@ fn product_code_does_not_unwrap() {
     );
 }
 
-/// Words of unfinished or silenced code.
+/// Rejects markers of unfinished code and of silenced lints or tests.
 #[test]
 fn nothing_is_silenced_or_left_undone() {
     let banned = [
@@ -635,7 +633,7 @@ fn nothing_is_silenced_or_left_undone() {
         "HACK",
         "dbg!(",
     ];
-    // With an owner in brackets behind it it is a promise, without one it is a hole.
+    // Allowed only with an owner in parentheses.
     let undone = "TODO";
     let mut wrong = Vec::new();
     for source in sources() {
@@ -756,7 +754,7 @@ fn tests_wait_for_conditions() {
     none("sleeping tests", wrong);
 }
 
-/// The rules above see what they look for.
+/// Tests the matching functions that the rules above rely on.
 #[test]
 fn the_rules_find_their_prey() {
     let source = |path: &str, text: &str| Source {

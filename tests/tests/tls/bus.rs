@@ -1,5 +1,4 @@
-//! The nodes of a cluster show each other certificates, begin to do so one after the other, and change their secret while they
-//! run.
+//! Mutual TLS on the cluster bus, including enabling it node by node and rotating the secret at runtime.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -38,7 +37,7 @@ fn wait_until_well(cluster: &Cluster) {
     assert!(is_well, "{}", cluster.logs());
 }
 
-/// As operators do it: by redis-cli, which speaks plain text with the nodes here.
+/// Creates the cluster with redis-cli over the plaintext ports. Returns `false` if redis-cli is not installed.
 #[track_caller]
 fn join(cluster: &Cluster) -> bool {
     let Some(cli) = Tool::if_installed("redis-cli") else {
@@ -55,7 +54,7 @@ fn join(cluster: &Cluster) -> bool {
     true
 }
 
-/// `cargo run -p almandine-tests -- failovers --shards 3 --tls` plays as many as wanted.
+/// `cargo run -p almandine-tests -- failovers --shards 3 --tls` runs any number of rounds.
 #[test]
 fn six_nodes_that_speak_tls_survive_failovers() {
     let plan = failovers::Plan {
@@ -122,7 +121,7 @@ fn tls_and_a_new_secret_come_while_the_cluster_runs() {
             });
             assert!(all, "{step:?}\n{}", cluster.logs());
         }
-        // Each has a link to each.
+        // All nodes are connected to each other.
         let is_linked = wait_until(PATIENCE, || {
             (0..3).all(|number| {
                 let nodes = cluster

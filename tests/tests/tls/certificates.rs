@@ -1,4 +1,4 @@
-//! Files of certificates and keys: what is wrong with them is told, and new ones take effect while clients are served.
+//! Certificate and key files: error reporting, reloading under load, and client authentication.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,10 +9,9 @@ use almandine_tests::process::{Server, Start, StartError, TestNode, Tool, wait_u
 use almandine_tests::resp::Value;
 use almandine_tests::sys;
 
-/// SIGHUP.
 const HANG_UP: i32 = 1;
 
-/// Starts a node that must not start; what it says.
+/// Asserts that the node refuses to start, and returns its log.
 #[track_caller]
 fn refused(args: &[&str]) -> String {
     let start = Start::new(Server::Almandine).args(args.iter().copied());
@@ -144,7 +143,7 @@ fn set(node: &TestNode, words: &[&str]) -> Value {
     node.client().call(&request).expect("an answer")
 }
 
-/// The certificate that is shown to new clients is another one than `before`; which.
+/// Waits until new clients get a certificate other than `before`, and returns it.
 #[track_caller]
 fn next_shown(authority: &Authority, address: std::net::SocketAddr, before: &[u8]) -> Vec<u8> {
     let mut shown = Vec::new();
@@ -175,12 +174,12 @@ fn new_certificates_take_effect_under_load_and_wrong_ones_do_not() {
         let first = authority.client(address, Some("client")).shown();
         authority.give("server");
         let second = next_shown(&authority, address, &first);
-        // From here on only when it is told to.
+        // From here on, reload only on SIGHUP.
         assert_eq!(set(&node, &["tls-auto-reload-interval", "0"]), Value::ok());
         authority.give("server");
         sys::signal(node.pid(), HANG_UP).expect("it runs");
         let third = next_shown(&authority, address, &second);
-        // The key of somebody else.
+        // A key that does not match the certificate.
         fs::copy(authority.path("client.key"), authority.path("server.key")).expect("a copy");
         sys::signal(node.pid(), HANG_UP).expect("it runs");
         let reason = format!("{}: its key is not that of", authority.path("server.key"));
@@ -220,7 +219,7 @@ fn clients_show_certificates_as_the_node_demands() {
     assert_eq!(set(&node, &["tls-auth-clients", "no"]), Value::ok());
     authority.client(address, None).ping();
     assert_eq!(set(&node, &["tls-auth-clients", "yes"]), Value::ok());
-    // They know each other's authorities, but the node does not know theirs.
+    // This client trusts the node's CA, but the node does not trust the client's.
     let ca = fs::read(authority.path("ca.crt")).expect("a file");
     fs::write(strangers.path("ca.crt"), ca).expect("a file");
     strangers.client(address, Some("client")).refusal();
@@ -232,7 +231,7 @@ fn clients_show_certificates_as_the_node_demands() {
     );
 }
 
-/// Who `name` is when it comes, before it has said anything.
+/// Returns the user that the certificate `name` is authenticated as, without AUTH.
 #[track_caller]
 fn user_of(authority: &Authority, address: std::net::SocketAddr, name: &str) -> String {
     let mut client = authority.client(address, Some(name));
@@ -272,7 +271,7 @@ fn a_certificate_logs_in_the_user_that_it_names_and_nobody_else() {
     ] {
         assert_eq!(user_of(&authority, address, name), user, "{name}");
     }
-    // A user without a password is reached by its certificate alone.
+    // A user without a password can log in only by certificate.
     let mut other = authority.client(address, Some("client"));
     let refused = other.line(b"AUTH app x\r\n");
     assert!(refused.starts_with("-WRONGPASS"), "{refused}");

@@ -1,4 +1,4 @@
-//! Programs that we did not write speak TLS with a node: redis-cli, redis-benchmark, redis-py, ioredis, the crate `redis`.
+//! Third-party clients over TLS: redis-cli, redis-benchmark, redis-py, ioredis and the `redis` crate.
 
 use std::path::Path;
 

@@ -1,5 +1,4 @@
-//! What strangers and clients do at the port for TLS: half handshakes, other protocols, long values, renegotiation, a change of
-//! threads.
+//! The TLS port: incomplete handshakes, other protocols, long values, renegotiation and migration between threads.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -18,10 +17,9 @@ fn connect(address: SocketAddr) -> TcpStream {
     stream
 }
 
-/// Reads until the node closes.
 fn rest(mut stream: TcpStream) -> Vec<u8> {
     let mut heard = Vec::new();
-    // A reset is an end too.
+    // A reset counts as a close.
     let _ = stream.read_to_end(&mut heard);
     heard
 }
@@ -67,12 +65,12 @@ fn other_protocols_end_the_connection_and_nothing_else() {
     ];
     for text in texts {
         let mut stream = connect(address);
-        // It may have had enough before it has everything.
+        // The node may close before everything is sent.
         let _ = stream.write_all(text);
         let heard = rest(stream);
         assert!(heard.is_empty() || heard[0] == 0x15, "an alert: {heard:?}");
     }
-    // And the reverse: TLS where none is spoken. The node takes it for the beginning of a line.
+    // The reverse: TLS on the plaintext port is parsed as the start of an inline command.
     let mut client = authority.client(node.address(), Some("client"));
     let short = client
         .socket()
@@ -134,7 +132,7 @@ fn values_of_every_length_come_and_go() {
                 .iter_mut()
                 .for_each(|client| exchange(client, length));
         }
-        // Many answers wait for one who does not read.
+        // Large replies queue up faster than the client reads them.
         let requests = b"GET k\r\n".repeat(4);
         let answer = [
             b"$20000000\r\n".as_slice(),
@@ -168,14 +166,14 @@ fn nobody_renegotiates() {
         &key,
     ]
     .map(str::to_owned);
-    // A line that is an R alone asks for it.
+    // A line with a single R makes `s_client` renegotiate.
     let run = openssl.args(args).run(b"R\n");
     assert!(run.err.contains("RENEGOTIATING"), "{run:?}");
     assert!(!run.out.contains("+PONG"));
     authority.client(address, Some("client")).ping();
 }
 
-/// How many connections the threads but the first carry.
+/// Returns the number of connections on threads other than the first.
 fn carried_elsewhere(node: &TestNode) -> usize {
     let list = node.client().line("CLIENT LIST").expect("a list").text();
     let list = list.expect("a text");
@@ -202,7 +200,7 @@ fn connections_move_to_other_threads_with_their_sessions() {
                 let stop = &stop;
                 scope.spawn(move || {
                     for count in 1.. {
-                        // With pauses, for connections move only if a processor has time to spare.
+                        // Pause, because connections migrate only while a CPU has spare time.
                         client.asks(b"BLPOP nothing 0.002\r\n", b"*-1\r\n");
                         let answer = format!(":{count}\r\n");
                         client.asks(format!("INCR n{number}\r\n").as_bytes(), answer.as_bytes());

@@ -1,4 +1,4 @@
-//! TLS: clients, replicas and the nodes of a cluster that show certificates and check them.
+//! TLS for clients, replication and the cluster bus.
 
 mod bus;
 mod certificates;

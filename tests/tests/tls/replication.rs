@@ -1,4 +1,4 @@
-//! Replicas over TLS, with our nodes and those of others, in both directions.
+//! Replication over TLS, between Almandine nodes and with Redis and Valkey in both directions.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -7,7 +7,7 @@ use almandine_tests::authority::{Authority, PATIENCE};
 use almandine_tests::process::{Running, Server, Start, said_if_missing, wait_until};
 use almandine_tests::resp::{Value, info_field};
 
-/// A server with a port for TLS, whose links to a primary use it too; none if this one speaks no TLS.
+/// Starts a server with a TLS port and `tls-replication`. Returns `None` for a peer built without TLS.
 fn start(authority: &Authority, server: Server) -> Option<(Running, SocketAddr)> {
     let port = free_port().expect("a port");
     let args = authority.args("server").into_iter();
@@ -58,7 +58,7 @@ fn replicate(authority: &Authority, from: Server, to: Server) {
     let last = Value::bulk(&long[..19_900]);
     let is_streamed = wait_until(PATIENCE, || has(&replica, "streamed199", &last));
     assert!(is_streamed, "{}\n{}", primary.log(), replica.log());
-    // WAIT covers only the writes of its own connection.
+    // WAIT covers only writes made on the same connection.
     let mut client = primary.client();
     client.line("SET awaited 1").expect("an answer");
     let replicas = client.line("WAIT 1 20000").expect("an answer");

@@ -1,21 +1,21 @@
-//! What requests do: the keys and their commands, who waits for what, the journal, the role of the node, statistics.
+//! Command execution: the keyspace and its commands, blocked clients, the journal, the node's role and statistics.
 //!
 //! ```text
 //!   requests ──▶ shard/ ──▶ commands/ ──▶ replies
 //!                  │ changes
-//!                  └──▶ journal/ ──▶ whoever writes files and feeds replicas
+//!                  └──▶ journal/ ──▶ AOF and replicas
 //!
-//!   sentinel/     who leads the group, for clients of Sentinel    monitoring/   the report for browsers and Prometheus
-//!   report/       all that the node tells of itself               node/         what all threads share; orders to the actors
-//!   others/       who waits, watches and listens                  cluster/      the node's place in a cluster
-//!   scripting/    scripts and functions                           stats/        what is counted
-//!   clients/      the connections and their sessions              quarantine/   what only a deposed primary had
-//!   replication/  its primary and its replicas                    acl/          who may do what
+//!   sentinel/     Sentinel protocol for primary discovery         monitoring/   status page and Prometheus metrics
+//!   report/       node state for INFO and monitoring              node/         shared state; effects for the actors
+//!   others/       blocking, WATCH, tracking, subscriptions        cluster/      the node's view of the cluster
+//!   scripting/    scripts and functions                           stats/        counters and histograms
+//!   clients/      connections and their sessions                  quarantine/   a demoted primary's unreplicated writes
+//!   replication/  state of primary and replica links              acl/          users and permissions
 //!   process/      time, memory, file descriptors
 //! ```
 //!
-//! Architecture invariant: the engine has no socket, no thread and no actor. It is called, and hands out replies, parcels for
-//! other connections, and [orders](node::orders::Order).
+//! Architecture invariant: the engine has no socket, no thread and no actor. Its callers drive it, and it returns
+//! replies, messages for other connections, and [effects](node::effects::Effect).
 
 pub mod acl;
 pub mod clients;

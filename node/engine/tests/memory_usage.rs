@@ -1,4 +1,4 @@
-//! What MEMORY USAGE tells is what the allocator counts.
+//! Checks that MEMORY USAGE matches what the allocator counts.
 
 use std::alloc::System;
 
@@ -9,7 +9,7 @@ use almandine_storage::{Db, Layout, Rng, Thresholds, Ttl};
 #[global_allocator]
 static ALLOCATOR: Counting<System> = Counting(System);
 
-/// The bytes that `make` allocates for the key `key` must be those that the database tells of it.
+/// Asserts that the size reported for the key `key` equals the bytes that `make` allocates.
 #[track_caller]
 fn check(what: &str, make: impl FnOnce(&mut Db)) {
     let mut db = Db::new(Layout::Whole, 1);
@@ -21,7 +21,7 @@ fn check(what: &str, make: impl FnOnce(&mut Db)) {
     assert_eq!(details.memory(), allocated + size_of::<usize>(), "{what}");
 }
 
-/// No harness: its threads would allocate meanwhile.
+/// Runs without the test harness, whose threads would allocate concurrently.
 fn main() {
     for length in (0..100).chain([1279, 1280, 1281, 5000, 100_000]) {
         let text = vec![b'x'; length];

@@ -1,4 +1,4 @@
-//! The users of the node, as all its threads see them.
+//! ACL state shared by all threads of a node.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,31 +11,30 @@ use super::Reason;
 use super::log::{Event, Log};
 use super::snapshot::AclSnapshot;
 
-/// See the module. Threads look at [`Accounts::version`] when a batch begins, and at the rest only if that is a new one.
+/// The current ACL. Threads check [`Accounts::version`] at the start of a batch and take the lock only if it has
+/// changed.
 #[derive(Debug)]
 pub struct Accounts {
     acl: Mutex<Arc<AclSnapshot>>,
     version: AtomicU64,
-    /// Requests and log-ins that were refused.
+    /// Denied requests and failed authentication attempts.
     pub log: Log,
     denied: Denied,
 }
 
-/// How often something was refused.
 #[derive(Debug, Default)]
 struct Denied {
     log_ins: AtomicU64,
-    /// By [`Reason`].
+    /// Indexed by [`Reason`].
     requests: [AtomicU64; 4],
 }
 
 impl Accounts {
-    /// Only the default user.
+    /// Creates an ACL with only the default user.
     pub fn new(params: &Params, commands: &'static CommandIndex) -> Self {
         Accounts::of(AclSnapshot::new(params, commands))
     }
 
-    /// These.
     pub fn of(acl: AclSnapshot) -> Self {
         Accounts {
             acl: Mutex::new(Arc::new(acl)),
@@ -45,27 +44,26 @@ impl Accounts {
         }
     }
 
-    /// Rises with every change.
+    /// Returns a counter that increases with every ACL change.
     #[inline]
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// All users as they are.
     pub fn acl(&self) -> Arc<AclSnapshot> {
         self.lock().clone()
     }
 
-    /// The same, with their version.
+    /// Returns the current ACL and its version.
     pub(super) fn versioned(&self) -> (Arc<AclSnapshot>, u64) {
         let acl = self.lock();
         (acl.clone(), self.version())
     }
 
-    /// Changes them for all threads, unless `change` fails; what they were before and after.
+    /// Applies `change` atomically for all threads and returns the old and the new ACL.
     ///
     /// # Errors
-    /// That of `change`.
+    /// Returns the error of `change` and leaves the ACL unchanged.
     pub fn change<E>(
         &self,
         change: impl FnOnce(&mut AclSnapshot) -> Result<(), E>,
@@ -79,7 +77,7 @@ impl Accounts {
         Ok((before, after))
     }
 
-    /// `requirepass` is another one: that is the password of the default user.
+    /// Sets the default user's password from `requirepass`.
     pub fn set_default_password(&self, params: &Params) {
         let changed: Result<_, Infallible> = self.change(|acl| {
             acl.set_default_password(params.default_password());
@@ -88,7 +86,7 @@ impl Accounts {
         let Ok(_) = changed;
     }
 
-    /// Counts a refusal and writes it down.
+    /// Counts a denial and adds it to the ACL log.
     pub fn refused(&self, event: Event, most: i64) {
         let counter = match event.reason {
             Some(reason) => &self.denied.requests[reason as usize],
@@ -98,17 +96,17 @@ impl Accounts {
         self.log.add(event, usize::try_from(most).unwrap_or(0));
     }
 
-    /// How many log-ins were refused since the last [`Accounts::forget_counts`].
+    /// Returns the number of failed authentication attempts since the last [`Accounts::reset_stats`].
     pub fn denied_log_ins(&self) -> u64 {
         self.denied.log_ins.load(Ordering::Relaxed)
     }
 
-    /// How many requests, for this reason.
+    /// Returns the number of requests denied for `reason`.
     pub fn denied(&self, reason: Reason) -> u64 {
         self.denied.requests[reason as usize].load(Ordering::Relaxed)
     }
 
-    /// CONFIG RESETSTAT.
+    /// Resets the denial counters, for CONFIG RESETSTAT.
     pub fn forget_counts(&self) {
         let counters = self.denied.requests.iter().chain([&self.denied.log_ins]);
         counters.for_each(|counter| counter.store(0, Ordering::Relaxed));

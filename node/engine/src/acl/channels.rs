@@ -1,19 +1,18 @@
-//! Which channels a set of rules allows.
+//! Channel permissions of a selector.
 
 use almandine_catalog::channels::Kind;
 use almandine_storage::glob;
 
-/// See the module.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Channels {
-    /// `&*`
+    /// Set by `&*`.
     pub(super) are_all: bool,
     pub(super) patterns: Vec<Vec<u8>>,
 }
 
 impl Channels {
-    /// Whether somebody may listen to this, or speak on it. A pattern is allowed if a rule names it letter by letter: what it
-    /// matches is not known.
+    /// Returns whether subscribing or publishing to `name` is allowed. A pattern must equal a rule literally, because
+    /// the channels that it will match are unknown.
     pub(super) fn allow(&self, kind: Kind, name: &[u8]) -> bool {
         self.are_all
             || self.patterns.iter().any(|pattern| match kind {
@@ -22,7 +21,7 @@ impl Channels {
             })
     }
 
-    /// `&*`, or none if not `are_all`.
+    /// Clears the patterns and allows either all channels or none.
     pub(super) fn reset(&mut self, are_all: bool) {
         *self = Channels {
             are_all,
@@ -30,14 +29,13 @@ impl Channels {
         };
     }
 
-    /// One more pattern.
     pub(super) fn add(&mut self, pattern: &[u8]) {
         if !self.patterns.iter().any(|known| known == pattern) {
             self.patterns.push(pattern.to_vec());
         }
     }
 
-    /// The rules that make the same: `&a* &b`.
+    /// Returns the equivalent rules, such as `&a* &b`.
     pub(super) fn rules(&self) -> Vec<Vec<u8>> {
         let rule = |pattern: &Vec<u8>| [b"&", pattern.as_slice()].concat();
         match self.are_all {

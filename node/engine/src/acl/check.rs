@@ -1,4 +1,4 @@
-//! Whether a user may have a request run.
+//! Permission checks for requests.
 
 use almandine_catalog::channels::Kind;
 use almandine_catalog::databases::{self, Database};
@@ -13,46 +13,38 @@ use super::keys::Rights;
 use super::selector::Selector;
 use super::user::User;
 
-/// What somebody wants.
+/// A request to check against a user's rules.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
-    /// The command.
     pub id: CommandId,
-    /// The arguments; their number is right.
+    /// The arguments, already checked for arity.
     pub args: Args<'a>,
-    /// The selected database.
     pub db: usize,
-    /// How many databases there are.
     pub db_count: usize,
 }
 
-/// What is forbidden. Of several the last one is told.
+/// The kind of permission that is missing. If selectors fail for different reasons, the greatest variant is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// The database.
     Database,
-    /// The command, whatever it is about.
     Command,
-    /// A key.
     Key,
-    /// A channel.
     Channel,
 }
 
-/// Why a request is refused.
+/// The reason that a request was denied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Denial {
-    /// What is forbidden.
     pub reason: Reason,
-    /// The argument that names it; 0 = none does.
+    /// Index of the offending argument, or 0 if there is none.
     pub at: usize,
 }
 
 impl User {
-    /// Whether it may have this run.
+    /// Checks that the user may run `request`.
     ///
     /// # Errors
-    /// What is forbidden.
+    /// Returns the missing permission.
     #[inline]
     pub fn check(&self, request: &Request<'_>) -> Result<(), Denial> {
         let decisions = self
@@ -76,7 +68,7 @@ impl User {
         Err(told.unwrap_or(denied(Reason::Command, 0)))
     }
 
-    /// Whether it may have a request of these words run, which names no key.
+    /// Returns whether the user may run the keyless command `words`.
     pub fn may_call(&self, words: &[&[u8]]) -> bool {
         let request = OwnedRequest::new(words.iter().copied());
         self.commands().resolve(request.args()).is_ok_and(|id| {
@@ -90,7 +82,8 @@ impl User {
         })
     }
 
-    /// Whether it may have this run and read any key besides: SORT makes names of keys that no argument tells.
+    /// Returns whether the user may run `request` and also read every key. SORT derives key names that are not among
+    /// its arguments.
     pub fn may_read_all_keys(&self, request: &Request<'_>) -> bool {
         let is_enough = |selector: &Selector| {
             selector.keys.allow_all(Rights::READ) && selector.check(request).is_ok()
@@ -98,7 +91,7 @@ impl User {
         self.may_all() || self.all.iter().any(|selector| is_enough(selector))
     }
 
-    /// The error of a request that is refused.
+    /// Builds the NOPERM reply for `denial`.
     pub fn refusal<H>(&self, denial: Denial, command: &Command<H>) -> Fault {
         match denial.reason {
             Reason::Command => {
@@ -124,7 +117,7 @@ impl Selector {
         }
         if !self.keys.are_all {
             let mut forbidden = None;
-            // Where the keys are not clear the handler refuses the request.
+            // If the keys cannot be extracted, the handler rejects the request.
             let _ = keys::each(command, args, |key| {
                 if forbidden.is_none()
                     && !self.keys.allow(args.at(key.at), Rights::needed(key.flags))
@@ -132,7 +125,7 @@ impl Selector {
                     forbidden = Some(key.at);
                 }
             });
-            // EXEC has keys in its conditions alone, which the table cannot say.
+            // The keys of EXEC are in its conditions, which key specs cannot describe.
             if command.runs_transaction() {
                 let mut keys = conditions::keys(args);
                 let unseen = keys.find(|(_, key)| !self.keys.allow(key, Rights::READ));
@@ -156,7 +149,7 @@ impl Selector {
             let (at, is_allowed) = match database {
                 Database::Selected => (0, is_allowed(request.db)),
                 Database::All => (0, (0..request.db_count).all(is_allowed)),
-                // What is not there the handler refuses.
+                // The handler rejects databases that do not exist.
                 Database::Named { at, number } => {
                     let exists = usize::try_from(number).is_ok_and(|db| db < request.db_count);
                     (at, !exists || self.databases.allow(number))

@@ -1,4 +1,4 @@
-//! Which commands a set of rules allows.
+//! Command permissions of a selector.
 
 use std::collections::BTreeMap;
 
@@ -6,18 +6,17 @@ use almandine_catalog::{Acl, Args, CommandId, CommandIndex, Flags};
 
 use super::RuleError;
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub(super) struct Commands {
-    /// All that there are.
+    /// The table of all commands.
     pub(super) index: &'static CommandIndex,
-    /// A bit for each number of a command.
+    /// One bit per command ID.
     bits: Vec<u64>,
-    /// Whether the rules begin with `+@all`, else with `-@all`.
+    /// Whether the rules start with `+@all` rather than `-@all`.
     begins_with_all: bool,
-    /// The rules behind that, as lists show them: sign and name.
+    /// The rules after `+@all` or `-@all`, as shown by ACL LIST.
     rules: Vec<String>,
-    /// Commands that are allowed with these first arguments only, in lower case.
+    /// Commands that are allowed only with specific first arguments (lowercase).
     first_arguments: BTreeMap<CommandId, Vec<Vec<u8>>>,
 }
 
@@ -33,7 +32,7 @@ impl Commands {
         }
     }
 
-    /// `+@all` or `-@all`: forgets all other rules.
+    /// Applies `+@all` or `-@all`, discarding all other rules.
     pub(super) fn set_all(&mut self, is_allowed: bool) {
         *self = Commands::none(self.index);
         self.begins_with_all = is_allowed;
@@ -44,12 +43,12 @@ impl Commands {
         }
     }
 
-    /// Whether nothing is forbidden.
     pub(super) fn allows_all(&self) -> bool {
         self.begins_with_all && self.index.ids().all(|id| self.has(id))
     }
 
-    /// Whether a request for `id` is allowed, whatever it is about. Who may not log in could do nothing.
+    /// Returns whether command `id` is allowed, regardless of keys and channels. `NO_AUTH` commands always are, or the
+    /// client could not authenticate.
     #[inline]
     pub(super) fn allows(&self, id: CommandId, args: Args<'_>) -> bool {
         self.has(id) || self.allows_at_second_sight(id, args)
@@ -65,7 +64,7 @@ impl Commands {
         self.index[id].flags.contains(Flags::NO_AUTH) || is_known().unwrap_or(false)
     }
 
-    /// `+name`, `-name`, `+container|subcommand` or `+name|first-argument`.
+    /// Applies `+name`, `-name`, `+container|subcommand` or `+name|first-argument`.
     pub(super) fn set(&mut self, name: &[u8], is_allowed: bool) -> Result<(), RuleError> {
         if let (true, Some(bar)) = (is_allowed, name.iter().rposition(|byte| *byte == b'|')) {
             let command = self
@@ -94,7 +93,7 @@ impl Commands {
         Ok(())
     }
 
-    /// `+@category` or `-@category`.
+    /// Applies `+@category` or `-@category`.
     pub(super) fn set_category(&mut self, name: &[u8], is_allowed: bool) -> Result<(), RuleError> {
         let category = Acl::named(name).ok_or(RuleError::Unknown)?;
         for id in self.index.ids() {
@@ -107,7 +106,7 @@ impl Commands {
         Ok(())
     }
 
-    /// `+@all -get`: rules that make the same of a new user.
+    /// Returns the rules that would give a new user these permissions, such as `+@all -get`.
     pub(super) fn describe(&self) -> String {
         let mut text = match self.begins_with_all {
             true => "+@all".to_owned(),
@@ -120,7 +119,7 @@ impl Commands {
         text
     }
 
-    /// Remembers a rule in the place of those that it makes superfluous: about the same, or about a part of it.
+    /// Appends a rule and drops the ones it supersedes: those for the same name or one of its subcommands.
     fn note(&mut self, name: &str, is_allowed: bool) {
         self.rules.retain(|rule| {
             let rest = rule[1..].strip_prefix(name);
@@ -148,7 +147,7 @@ impl Commands {
         }
     }
 
-    /// Whether every request for `id` is allowed.
+    /// Returns whether command `id` is allowed with any arguments.
     #[inline]
     pub(super) fn has(&self, id: CommandId) -> bool {
         let word = self.bits.get(id.index() / 64).copied().unwrap_or(0);

@@ -1,20 +1,19 @@
-//! Which databases a set of rules allows.
+//! Database permissions of a selector.
 
 use almandine_protocol::number;
 
 use super::RuleError;
 
-/// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Databases {
     /// `alldbs`
     All,
-    /// These, in order.
+    /// Sorted database numbers.
     Only(Vec<u32>),
 }
 
 impl Databases {
-    /// Reads what stands behind `db=`: numbers with commas between.
+    /// Parses the comma-separated numbers after `db=`.
     pub(super) fn read(text: &[u8]) -> Result<Self, RuleError> {
         let numbers = text.split(|byte| *byte == b',').map(|digits| {
             let digits = digits.strip_prefix(b"+").unwrap_or(digits);
@@ -35,7 +34,6 @@ impl Databases {
         Ok(Databases::Only(numbers))
     }
 
-    /// Whether this one is allowed.
     pub(super) fn allow(&self, number: u32) -> bool {
         match self {
             Databases::All => true,
@@ -43,7 +41,7 @@ impl Databases {
         }
     }
 
-    /// `db=0,1`, or nothing where none is allowed; none if all are.
+    /// Returns a list such as `db=0,1`, an empty string if no database is allowed, or `None` if all are.
     pub(super) fn list(&self) -> Option<String> {
         let rule = self.rule()?;
         Some(if rule == "resetdbs" {
@@ -53,7 +51,7 @@ impl Databases {
         })
     }
 
-    /// The rule that makes the same; none if all are allowed, as new users may have all.
+    /// Returns the equivalent rule, or `None` if all databases are allowed, which is the default for new users.
     pub(super) fn rule(&self) -> Option<String> {
         match self {
             Databases::All => None,

@@ -1,5 +1,5 @@
-//! What the rules of a user say of each command, prepared when the first request after a change comes: most others then cost a
-//! look at one entry, and at the patterns for one key.
+//! Per-command cache of a user's permissions, built on the first request after a change. Most checks then cost one
+//! table lookup and a pattern match for one key.
 
 use std::sync::Arc;
 
@@ -9,18 +9,18 @@ use super::databases::Databases;
 use super::keys::Rights;
 use super::selector::Selector;
 
-/// One for each number of a command.
+/// Indexed by command ID.
 #[derive(Debug, Clone)]
 pub(super) struct Decisions(Vec<Decision>);
 
-/// What is left to be asked before a command may run.
+/// The check that a command still needs at request time.
 #[derive(Debug, Clone, Copy)]
 enum Decision {
-    /// Nothing.
+    /// No check is needed.
     Allowed,
-    /// Whether the selector of this number gives these rights for the first argument.
+    /// The selector at this index must grant these permissions on the key in the first argument.
     FirstArgument(u8, Rights),
-    /// Everything.
+    /// All selectors must be evaluated.
     Open,
 }
 
@@ -29,7 +29,8 @@ impl Decisions {
         Decisions(commands.ids().map(|id| decide(id, selectors)).collect())
     }
 
-    /// Whether a request is certainly allowed by one of the same selectors. One that is not may be allowed all the same.
+    /// Returns `true` if the request is certainly allowed, and `false` if it needs the full check. `selectors` must be
+    /// the ones that the cache was built from.
     #[inline]
     pub(super) fn allow(&self, selectors: &[Arc<Selector>], id: CommandId, args: Args<'_>) -> bool {
         match self.0.get(id.index()) {
@@ -43,7 +44,7 @@ impl Decisions {
     }
 }
 
-/// What the selector says that leaves least to be asked.
+/// Returns the cheapest decision among all selectors.
 fn decide(id: CommandId, selectors: &[Arc<Selector>]) -> Decision {
     let numbered = (0..=u8::MAX).zip(selectors);
     let decisions = numbered.map(|(number, selector)| decide_by(id, number, selector));
@@ -59,7 +60,7 @@ fn decide_by(id: CommandId, number: u8, selector: &Selector) -> Decision {
     let is_settled = selector.databases == Databases::All
         && selector.commands.has(id)
         && (selector.channels.are_all || command.channels == Channels::None);
-    // The conditions of EXEC name keys of which the table does not know.
+    // The conditions of EXEC name keys that its key specs do not cover.
     let has_keys = keys::has_keys(command) || command.runs_transaction();
     match keys::only_first(command) {
         _ if !is_settled => Decision::Open,

@@ -1,5 +1,4 @@
-//! Users in files: an ACL file, which holds nothing else, or lines of the configuration file. A file that is wrong anywhere
-//! changes nobody.
+//! Loading and saving of users, in an ACL file or in the config file. A file with any error changes nothing.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -19,13 +18,13 @@ use super::selector::Reader;
 use super::snapshot::{AclSnapshot, ChangeError};
 use super::{DEFAULT_USER, Defaults, RuleError};
 
-/// Rights of an ACL file that was not there before: it tells the hashes of passwords.
+/// Mode of a newly created ACL file, which contains password hashes.
 const RIGHTS: u32 = 0o600;
 
-/// The users with whom a node begins, and what the operator should know about them.
+/// Loads the users at startup. Also returns a warning for the operator, if any.
 ///
 /// # Errors
-/// What is wrong, for people.
+/// Returns a message for the operator if the definitions are invalid.
 pub fn begin(
     params: &Params,
     commands: &'static CommandIndex,
@@ -48,7 +47,7 @@ pub fn begin(
     Ok((acl, note))
 }
 
-/// Whether the default user logs in as `requirepass` says, if it says anything.
+/// Returns whether `requirepass` is unset or is one of the default user's passwords.
 fn is_of_requirepass(acl: &AclSnapshot, params: &Params) -> bool {
     params.default_password().is_none_or(|password| {
         let user = acl.user(DEFAULT_USER);
@@ -56,7 +55,7 @@ fn is_of_requirepass(acl: &AclSnapshot, params: &Params) -> bool {
     })
 }
 
-/// The users of the configuration.
+/// Builds the ACL from `user` and `role` directives.
 fn configured(
     params: &Params,
     commands: &'static CommandIndex,
@@ -108,7 +107,7 @@ fn add(
     })
 }
 
-/// An error with its line, which is shown without passwords.
+/// Formats an error with its config line, with passwords redacted.
 fn in_place(account: &Account, reason: &str) -> String {
     let Some(place) = &account.place else {
         return format!("--{}: {reason}", account.kind.word());
@@ -125,11 +124,11 @@ fn in_place(account: &Account, reason: &str) -> String {
     ConfError::Line(place, reason.to_owned()).to_string()
 }
 
-/// Reads the file that `aclfile` names. Whom it does not tell of is gone, but for the default user, who is as `requirepass` says
-/// then.
+/// Reads `aclfile`. The result has only the users in the file, plus a default user based on `requirepass` if the file
+/// does not define one.
 ///
 /// # Errors
-/// All that is wrong with it, in Redis's words.
+/// Returns all errors in the file, worded as in Redis.
 pub fn read(params: &Params, commands: &'static CommandIndex) -> Result<AclSnapshot, String> {
     let name = &params.aclfile;
     let bytes = conf::read_whole(Path::new(name)).map_err(|error| {
@@ -140,10 +139,10 @@ pub fn read(params: &Params, commands: &'static CommandIndex) -> Result<AclSnaps
     read_text(params, commands, &bytes)
 }
 
-/// The same for the text of such a file.
+/// Parses the contents of an ACL file.
 ///
 /// # Errors
-/// As [`read`].
+/// See [`read`].
 pub fn read_text(
     params: &Params,
     commands: &'static CommandIndex,
@@ -174,7 +173,7 @@ struct FileReader<'a> {
     name: &'a str,
     acl: AclSnapshot,
     defaults: Defaults,
-    /// With the numbers of their lines.
+    /// Line number and message of each error.
     errors: Vec<(usize, String)>,
 }
 
@@ -187,7 +186,7 @@ impl FileReader<'_> {
         };
         let lines: Vec<(usize, Vec<&[u8]>)> = (1..).zip(text::lines(text).map(words)).collect();
         let mut seen = BTreeSet::new();
-        // Users name roles, wherever these stand.
+        // Load roles first: a user may refer to a role defined later in the file.
         for kind in [AccountKind::Role, AccountKind::User] {
             for (number, words) in &lines {
                 match words.as_slice() {
@@ -217,7 +216,8 @@ impl FileReader<'_> {
         }
     }
 
-    /// One error for each unknown command, and the first of any other kind: it may be why others follow.
+    /// Loads one user or role. Reports every unknown command, but only the first error of any other kind, since it may
+    /// cause the later ones.
     fn account(&mut self, number: usize, kind: AccountKind, name: &[u8], rules: &[&[u8]]) {
         let Ok(rules) = join_selectors(rules.iter().copied()) else {
             return self.refuse(number, ": Unmatched parenthesis in selector definition");
@@ -230,7 +230,7 @@ impl FileReader<'_> {
             return;
         }
         let mut has_other = false;
-        // What is right is kept while the rest is looked at; with any error nothing of it counts.
+        // Keep valid rules applied while checking the rest. Any error discards the result.
         for rule in std::iter::once(&Vec::new()).chain(&rules) {
             match self.set(kind, name, std::iter::once(rule.as_slice())) {
                 Ok(()) => {}
@@ -279,10 +279,10 @@ impl FileReader<'_> {
     }
 }
 
-/// Writes the file that `aclfile` names. Either the old one or the whole new one survives a crash.
+/// Writes `aclfile` atomically: a crash leaves either the old file or the complete new one.
 ///
 /// # Errors
-/// The new one cannot be written beside the old one, or nobody may write that.
+/// Fails if the temporary file cannot be written or the existing file is read-only.
 pub fn save(params: &Params, acl: &AclSnapshot) -> io::Result<()> {
     let lines = acl.lines(Reader::File).flat_map(|mut line| {
         line.push(b'\n');
@@ -290,17 +290,17 @@ pub fn save(params: &Params, acl: &AclSnapshot) -> io::Result<()> {
     });
     let path = Path::new(&params.aclfile);
     let path = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
-    // To replace a file takes rights for its directory alone.
+    // A rename needs only directory permissions, so check the file's explicitly.
     if fs::metadata(&path).is_ok_and(|file| file.permissions().readonly()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     rewrite::replace(&path, &lines.collect::<Vec<u8>>(), RIGHTS)
 }
 
-/// Writes the configuration file anew, with the users if they are not in a file of their own.
+/// Rewrites the config file, including the users unless `aclfile` is set.
 ///
 /// # Errors
-/// As [`rewrite::rewrite`].
+/// See [`rewrite::rewrite`].
 pub fn rewrite_configuration(
     path: &Path,
     params: &Params,
@@ -310,7 +310,7 @@ pub fn rewrite_configuration(
 ) -> io::Result<()> {
     let mut params = params.clone();
     if !is_of_requirepass(acl, &params) {
-        // The default user has got another password since, which its own line tells.
+        // The default user's password has changed since; its `user` line has the current one.
         let empty = Params::default();
         params.requirepass = empty.requirepass;
         params.requirepass_sha256 = empty.requirepass_sha256;
@@ -338,7 +338,7 @@ pub fn rewrite_configuration(
     rewrite::rewrite(path, &params, &accounts, extent)
 }
 
-/// The words of a line as the configuration file holds them.
+/// Quotes the words of `line` for the config file.
 fn quoted(line: &[u8]) -> Vec<u8> {
     let mut text = Vec::new();
     for (number, word) in line.split(|byte| *byte == b' ').enumerate() {
@@ -350,7 +350,7 @@ fn quoted(line: &[u8]) -> Vec<u8> {
     text
 }
 
-/// What a line of the configuration file makes of a new user or role, as we would write it.
+/// Returns the canonical form of a `user` or `role` directive.
 fn said(
     acl: &AclSnapshot,
     params: &Params,
@@ -364,7 +364,7 @@ fn said(
         add(&mut alone, AccountKind::Role, words, defaults).ok()?;
         return alone.role(name).map(|role| role.line(Reader::File));
     }
-    // With the roles that there are.
+    // Start from the current ACL so that role references resolve.
     let mut acl = acl.clone();
     add(&mut acl, AccountKind::User, words, defaults).ok()?;
     acl.user(name).map(|user| user.line(Reader::File))

@@ -1,12 +1,12 @@
-//! Which keys a set of rules allows, and what may be done with them.
+//! Key permissions of a selector.
 //!
-//! Most patterns are a beginning and a star. Of those the first eight bytes behind what all have in common are compared as one
-//! word, so that twenty patterns cost little more than one.
+//! Most patterns have the form `prefix*`. For those, the first eight bytes after the prefix that all share are compared
+//! as one `u64`, so twenty patterns cost little more than one.
 
 use almandine_catalog::KeyFlags;
 use almandine_storage::glob;
 
-/// What a pattern allows.
+/// Read and write permissions granted by a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Rights(u8);
 
@@ -25,7 +25,7 @@ impl Rights {
         self.0 & other.0 == other.0
     }
 
-    /// What a command must be allowed that does this with a key. To see whether there is one needs neither.
+    /// Returns the permissions that a key with these flags requires. An existence check needs neither read nor write.
     #[inline]
     pub(super) fn needed(flags: KeyFlags) -> Rights {
         const WRITES: KeyFlags = KeyFlags::INSERT
@@ -37,19 +37,18 @@ impl Rights {
     }
 }
 
-/// See the module.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Keys {
-    /// `~*`
+    /// Set by `~*`.
     pub(super) are_all: bool,
     patterns: Vec<Pattern>,
-    /// What all patterns of `beginnings` begin with.
+    /// Longest common prefix of the patterns in `prefixes`.
     common: Vec<u8>,
-    /// Patterns that are a beginning and a star, or a whole key.
+    /// Filters for the patterns that are `prefix*` or a literal key.
     beginnings: Vec<KeyPrefix>,
-    /// For each of them the number of its pattern.
+    /// Index into `patterns` for each entry of `prefixes`.
     numbers: Vec<usize>,
-    /// Numbers of all other patterns.
+    /// Indexes of the patterns that need glob matching.
     others: Vec<usize>,
 }
 
@@ -57,12 +56,12 @@ pub(super) struct Keys {
 struct Pattern {
     text: Vec<u8>,
     rights: Rights,
-    /// Bytes before the star, or all if there is none.
+    /// Number of bytes before the first glob metacharacter.
     length: usize,
     is_whole: bool,
 }
 
-/// What a key has behind what is common: up to eight bytes, the first lowest, and which of their bits count.
+/// Up to eight bytes after the common prefix, little-endian, with a mask of the significant bits.
 #[derive(Debug, Clone, Copy)]
 struct KeyPrefix {
     word: u64,
@@ -70,14 +69,14 @@ struct KeyPrefix {
 }
 
 impl Keys {
-    /// Whether these rights hold for `key`.
+    /// Returns whether `needed` is granted on `key`.
     #[inline]
     pub(super) fn allow(&self, key: &[u8], needed: Rights) -> bool {
         self.are_all || self.match_any(key, needed)
     }
 
     fn match_any(&self, key: &[u8], needed: Rights) -> bool {
-        // An empty vector points nowhere, and glibc's AVX-512 memcmp takes 60 ns over a masked load from there.
+        // An empty vector has a dangling pointer, and a masked load from it costs 60 ns in glibc's AVX-512 memcmp.
         let rest = match self.common.is_empty() {
             true => Some(key),
             false => key.strip_prefix(self.common.as_slice()),
@@ -98,13 +97,13 @@ impl Keys {
         })
     }
 
-    /// Whether these rights hold for every key, whatever its name.
+    /// Returns whether `needed` is granted on every key.
     pub(super) fn allow_all(&self, needed: Rights) -> bool {
         let is_star = |pattern: &Pattern| pattern.text == b"*" && pattern.rights.contains(needed);
         self.are_all || self.patterns.iter().any(is_star)
     }
 
-    /// `~*`, or none if not `are_all`.
+    /// Clears the patterns and allows either all keys or none.
     pub(super) fn reset(&mut self, are_all: bool) {
         *self = Keys {
             are_all,
@@ -112,7 +111,7 @@ impl Keys {
         };
     }
 
-    /// One more pattern, or more rights for one that is known.
+    /// Adds a pattern, or extends its permissions if it already exists.
     pub(super) fn add(&mut self, text: &[u8], rights: Rights) {
         let known = self.patterns.iter_mut().find(|known| known.text == text);
         match known {
@@ -122,7 +121,7 @@ impl Keys {
         self.prepare();
     }
 
-    /// The rules that make the same: `~a* %R~b`.
+    /// Returns the equivalent rules, such as `~a* %R~b`.
     pub(super) fn rules(&self) -> Vec<Vec<u8>> {
         if self.are_all {
             return vec![b"~*".to_vec()];
@@ -167,12 +166,12 @@ impl Pattern {
         }
     }
 
-    /// Whether it is a beginning and a star, or a whole key.
+    /// Returns whether the pattern is `prefix*` or a literal key.
     fn is_plain(&self) -> bool {
         self.is_whole || self.text[self.length..] == *b"*"
     }
 
-    /// Whether one that is plain allows this. An empty key is matched by no star, see `glob`.
+    /// Returns whether this plain pattern grants `needed` on `key`. As in `glob`, `*` does not match the empty key.
     fn begins(&self, key: &[u8], needed: Rights) -> bool {
         self.rights.contains(needed)
             && key.starts_with(&self.text[..self.length])
@@ -195,7 +194,7 @@ impl KeyPrefix {
     }
 }
 
-/// The first eight bytes, the first lowest; zeros behind the end.
+/// Loads the first eight bytes as a little-endian integer, padded with zeros.
 #[inline]
 fn word(bytes: &[u8]) -> u64 {
     match bytes.first_chunk::<8>() {
@@ -214,7 +213,7 @@ mod tests {
 
     use super::*;
 
-    /// As Redis decides: one pattern after the other.
+    /// Reference implementation: tries each pattern in turn, as Redis does.
     fn slowly(keys: &Keys, key: &[u8], needed: Rights) -> bool {
         let mut patterns = keys.patterns.iter();
         patterns.any(|pattern| pattern.rights.contains(needed) && glob::matches(&pattern.text, key))

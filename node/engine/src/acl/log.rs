@@ -1,59 +1,56 @@
-//! ACL LOG: what was refused lately. The same again within a minute is counted, not repeated.
+//! ACL LOG: recent denials. A repeat within a minute increments the count of the existing entry.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::Reason;
 
-/// Events are compared with so many entries, as in Redis.
+/// Number of recent entries searched for a match, as in Redis.
 const COMPARED: usize = 10;
-/// Milliseconds between two events of one entry.
+/// Maximum gap between two events that share an entry.
 const TOGETHER_MS: i64 = 60_000;
-/// Bytes of a name that are kept: clients may send large ones.
+/// Names are truncated to this many bytes, because clients may send large ones.
 const NAME_MAX: usize = 1024;
 
-/// Who asked.
+/// Where a denied command was issued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Context {
-    /// A client.
+    /// Directly by a client.
     TopLevel,
-    /// A transaction, when a command is queued and when it is run.
+    /// In a transaction, either when queued or when executed.
     Multi,
-    /// A script or a function.
+    /// In a script or function.
     Lua,
 }
 
-/// A refusal.
+/// A denied request or failed authentication attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// None = somebody could not log in.
+    /// `None` for a failed authentication attempt.
     pub reason: Option<Reason>,
-    /// Who asked.
     pub context: Context,
     /// The command, key, channel or database.
     pub object: Vec<u8>,
-    /// Who it was, or wanted to be.
+    /// The client's username, or the one that it tried to authenticate as.
     pub user: Vec<u8>,
-    /// A line of CLIENT LIST.
+    /// The client's CLIENT LIST line.
     pub client: String,
     /// Unix time in milliseconds.
     pub at_ms: i64,
 }
 
-/// Refusals that are alike.
+/// A group of similar denials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Rises with every entry.
+    /// Increases with every new entry.
     pub id: u64,
-    /// How many.
     pub count: u64,
-    /// Unix time in milliseconds of the first.
+    /// Unix time of the first event, in milliseconds.
     pub created_ms: i64,
-    /// The last.
+    /// The most recent event.
     pub last: Event,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Log(Mutex<Entries>);
 
@@ -65,7 +62,7 @@ struct Entries {
 }
 
 impl Context {
-    /// As ACL LOG prints it.
+    /// Returns the context as shown by ACL LOG.
     pub fn name(self) -> &'static str {
         match self {
             Context::TopLevel => "toplevel",
@@ -76,7 +73,7 @@ impl Context {
 }
 
 impl Event {
-    /// Why, as ACL LOG prints it.
+    /// Returns the reason as shown by ACL LOG.
     pub fn reason_name(&self) -> &'static str {
         match self.reason {
             None => "auth",
@@ -97,7 +94,7 @@ impl Event {
 }
 
 impl Log {
-    /// Writes down what was refused; no more than `most` entries stay.
+    /// Records a denial and trims the log to `max_entries`.
     pub(super) fn add(&self, mut event: Event, most: usize) {
         for name in [&mut event.object, &mut event.user] {
             name.truncate(NAME_MAX);
@@ -126,12 +123,11 @@ impl Log {
         log.entries.truncate(most);
     }
 
-    /// The newest entries, so many at most.
+    /// Returns up to `max_entries` entries, newest first.
     pub fn newest(&self, most: usize) -> Vec<Entry> {
         self.lock().entries.iter().take(most).cloned().collect()
     }
 
-    /// Forgets all.
     pub fn clear(&self) {
         self.lock().entries.clear();
     }

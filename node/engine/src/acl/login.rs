@@ -1,4 +1,4 @@
-//! Who a connection is, and what that allows.
+//! Authentication state of a connection.
 
 use std::sync::{Arc, LazyLock};
 
@@ -8,30 +8,30 @@ use super::accounts::Accounts;
 use super::user::User;
 use super::{DEFAULT_USER, Defaults};
 
-/// See the module. Between two looks at [`Accounts`] it stands still.
+/// A connection's user and access level, cached between calls to [`Login::refresh`].
 #[derive(Debug, Clone)]
 pub struct Login {
     user: Arc<User>,
-    /// Whether it has given a password, or came when none was asked.
+    /// Whether the client has authenticated, or connected while no password was required.
     is_proven: bool,
-    /// Of the accounts when it looked at them; none = it is the node itself.
+    /// Version of [`Accounts`] at the last refresh, or `None` for an internal client.
     version: Option<u64>,
     access: Access,
 }
 
-/// What must be asked before a request of a connection is run.
+/// The checks that a connection's requests need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Nothing: its user may everything.
+    /// The user is unrestricted; no check is needed.
     Full,
-    /// What its user may.
+    /// Each request is checked against the user's rules.
     Limited,
-    /// It must log in first.
+    /// The client must authenticate first.
     None,
 }
 
 impl Login {
-    /// A new connection.
+    /// Creates the state of a new connection, as the default user.
     pub fn new(accounts: &Accounts) -> Self {
         let (acl, version) = accounts.versioned();
         let user = acl.user(DEFAULT_USER).cloned();
@@ -45,7 +45,7 @@ impl Login {
         login
     }
 
-    /// The node itself, who is asked nothing.
+    /// Creates the state of an internal client, which bypasses all checks.
     pub fn internal() -> Self {
         static NONE: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::empty);
         let defaults = Defaults {
@@ -61,13 +61,13 @@ impl Login {
         }
     }
 
-    /// The connection has said who it is: somebody of the accounts of just now.
+    /// Marks the connection as authenticated as `user`, which must come from the current ACL.
     pub fn enter(&mut self, user: Arc<User>) {
         (self.user, self.is_proven) = (user, true);
         self.settle(true);
     }
 
-    /// Looks whether the users have changed; false = the connection must end, for its user is no more.
+    /// Picks up ACL changes. Returns `false` if the user was deleted and the connection must be closed.
     #[inline]
     pub fn look(&mut self, accounts: &Accounts) -> bool {
         self.version == Some(accounts.version()) || self.look_again(accounts)
@@ -101,19 +101,18 @@ impl Login {
         };
     }
 
-    /// See [`Access`].
     #[inline]
     pub fn access(&self) -> Access {
         self.access
     }
 
-    /// Whether it need not log in any more.
+    /// Returns whether the client can run commands without further authentication.
     #[inline]
     pub fn is_in(&self) -> bool {
         self.access != Access::None
     }
 
-    /// Who it is; before it has logged in, the default user.
+    /// Returns the connection's user, which is the default user before authentication.
     pub fn user(&self) -> &Arc<User> {
         &self.user
     }

@@ -1,15 +1,15 @@
-//! Who may do what: users with their rules, and roles that several users share. Pure but for the lock of [`Accounts`].
+//! Access control: users, their rules, and roles that several users share. Pure except for the lock in [`Accounts`].
 //!
 //! ```text
 //!   rule texts ── rules.rs ──▶ Selector ── user.rs, role.rs ──▶ AclSnapshot ── accounts.rs ──▶ all threads
 //!                              │ commands.rs  keys.rs  channels.rs  databases.rs
-//!   request ── check.rs ───────┴──▶ allowed, or a Denial ──▶ log.rs        decisions.rs: most answers, prepared
+//!   request ── check.rs ───────┴──▶ allowed, or a Denial ──▶ log.rs        decisions.rs: per-command cache
 //!
-//!   login.rs    what a connection may             file.rs   ACL files and lines of the configuration file
+//!   login.rs    a connection's auth state         file.rs   users in ACL files and in the config file
 //! ```
 //!
-//! Every way to a handler asks `shard/admission.rs`, which asks here. Whoever may everything is never asked about a request:
-//! [`Login`] knows that beforehand.
+//! Every path to a handler goes through `shard/admission.rs`, which calls this module. Requests of unrestricted users
+//! skip the check: [`Login`] caches their access level.
 
 mod accounts;
 mod channels;
@@ -40,5 +40,5 @@ pub use selector::{Reader, Selector};
 pub use snapshot::{AclSnapshot, ChangeError};
 pub use user::User;
 
-/// The user of connections that have not logged in.
+/// The user of connections that have not authenticated.
 pub const DEFAULT_USER: &[u8] = b"default";

@@ -6,12 +6,12 @@ use super::rules::is_selector;
 use super::selector::{Reader, Selector};
 use super::{Defaults, RuleError};
 
-/// See the module. A user may what its own rules allow, and what those of each of its roles allow.
+/// A named set of selectors. Each role adds to the permissions of its users.
 #[derive(Debug, Clone)]
 pub struct Role {
-    /// How `role=` names it.
+    /// The name used in `role=`.
     pub name: Vec<u8>,
-    /// The first is that of its own rules, further ones stand in parentheses.
+    /// The root selector, followed by those given in parentheses.
     pub selectors: Vec<Arc<Selector>>,
 }
 
@@ -26,7 +26,7 @@ impl Role {
     /// Applies one rule.
     ///
     /// # Errors
-    /// Why it is not taken: whoever logs in is no concern of a role.
+    /// Fails if the rule is invalid. Authentication rules are not valid for roles.
     pub(super) fn apply(&mut self, rule: &[u8], defaults: Defaults) -> Result<(), RuleError> {
         apply(&mut self.selectors, rule, defaults)
     }
@@ -38,7 +38,7 @@ impl Role {
     }
 }
 
-/// What users and roles have in common.
+/// Applies a rule that is valid for both users and roles.
 pub(super) fn apply(
     selectors: &mut Vec<Arc<Selector>>,
     rule: &[u8],

@@ -1,4 +1,4 @@
-//! The words in which rules are written, for users, roles and selectors alike.
+//! ACL rule syntax, shared by users, roles and selectors.
 
 use std::fmt;
 
@@ -9,26 +9,25 @@ use super::databases::Databases;
 use super::keys::Rights;
 use super::selector::Selector;
 
-/// Why a rule is not taken. Displays in Redis's words.
+/// The reason that a rule was rejected. Displays the same text as Redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RuleError {
     /// No such command or category.
     Unknown,
-    /// No rule looks like this.
     Syntax,
-    /// A pattern of keys where all are allowed.
+    /// A key pattern was added after `allkeys`.
     KeysAreAll,
-    /// A pattern of channels where all are allowed.
+    /// A channel pattern was added after `allchannels`.
     ChannelsAreAll,
-    /// The password to take away is none of the user's.
+    /// The user does not have the password to be removed.
     NoSuchPassword,
-    /// Not the SHA-256 of a password.
+    /// The password hash is not a hex-encoded SHA-256.
     Hash,
     /// `+config|get|x`
     FirstArgumentOfSubcommand,
     /// `db=-1`
     DatabaseOutOfRange,
-    /// `role=` of nobody.
+    /// `role=` names a role that does not exist.
     NoSuchRole,
 }
 
@@ -62,7 +61,7 @@ impl fmt::Display for RuleError {
 
 impl std::error::Error for RuleError {}
 
-/// What new users and selectors may before any rule is said.
+/// Initial settings for new users and selectors.
 #[derive(Debug, Clone, Copy)]
 pub struct Defaults {
     /// The commands that rules may name.
@@ -72,7 +71,6 @@ pub struct Defaults {
 }
 
 impl Defaults {
-    /// As the parameters say.
     pub fn of(params: &Params, commands: &'static CommandIndex) -> Self {
         Defaults {
             commands,
@@ -85,7 +83,7 @@ impl Selector {
     /// Applies one rule.
     ///
     /// # Errors
-    /// Why it is not taken; nothing has changed then.
+    /// Fails if the rule is invalid, leaving the selector unchanged.
     pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), RuleError> {
         match rule.to_ascii_lowercase().as_slice() {
             b"" => {}
@@ -129,10 +127,10 @@ impl Selector {
         Ok(())
     }
 
-    /// A selector in parentheses.
+    /// Parses a selector in parentheses.
     ///
     /// # Errors
-    /// The first rule inside that is wrong; quotes that do not close.
+    /// Fails on unbalanced quotes or at the first invalid rule.
     pub(super) fn read(rule: &[u8], defaults: Defaults) -> Result<Selector, RuleError> {
         let inside = &rule[1..rule.len() - 1];
         let rules = conf::split(inside).map_err(|_| RuleError::Syntax)?;
@@ -144,7 +142,7 @@ impl Selector {
     }
 }
 
-/// The letters between `%` and `~`, each once, and the pattern behind.
+/// Parses the text after `%` into permissions (each letter at most once) and the pattern after `~`.
 fn rights(rule: &[u8]) -> Result<(Rights, &[u8]), RuleError> {
     let end = rule.iter().position(|byte| *byte == b'~');
     let (letters, pattern) = match end {
@@ -169,21 +167,20 @@ fn rights(rule: &[u8]) -> Result<(Rights, &[u8]), RuleError> {
     }
 }
 
-/// Whether a name or a pattern could not stand in a list of rules.
+/// Returns whether `text` contains whitespace or NUL, which a rule list cannot represent.
 pub(super) fn has_blanks(text: &[u8]) -> bool {
     let is_blank = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b);
     text.iter().any(is_blank)
 }
 
-/// Whether a rule is a selector.
 pub(super) fn is_selector(rule: &[u8]) -> bool {
     matches!(rule, [b'(', .., b')'])
 }
 
-/// Joins the words of each selector, from the one that begins with `(` to the one that ends with `)`.
+/// Joins the words of each selector, from `(` to `)`, into one rule.
 ///
 /// # Errors
-/// The number of the word at which a selector begins that does not end.
+/// Returns the index of the word that opens an unclosed selector.
 pub(super) fn join_selectors<'a>(
     words: impl Iterator<Item = &'a [u8]>,
 ) -> Result<Vec<Vec<u8>>, usize> {
@@ -211,7 +208,7 @@ pub(super) fn join_selectors<'a>(
     }
 }
 
-/// A rule as errors may repeat it: without a password, even where none belongs.
+/// Redacts passwords in `rule` for error messages, even in positions where a password is invalid.
 pub(super) fn without_password(rule: &[u8]) -> Vec<u8> {
     let shown = |word: &[u8]| match word {
         [sign @ (b'>' | b'<' | b'#' | b'!'), ..] => [&[*sign], b"(redacted)".as_slice()].concat(),

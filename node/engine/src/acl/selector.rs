@@ -1,4 +1,4 @@
-//! One set of rules: a command is allowed by it whole or not at all.
+//! ACL selectors. A request is allowed only if a single selector allows all of it.
 
 use almandine_protocol::quoting;
 
@@ -8,7 +8,6 @@ use super::commands::Commands;
 use super::databases::Databases;
 use super::keys::Keys;
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub struct Selector {
     pub(super) commands: Commands,
@@ -17,17 +16,17 @@ pub struct Selector {
     pub(super) databases: Databases,
 }
 
-/// Who reads the rules of a user or a role.
+/// Output format for the rules of a user or role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reader {
-    /// People, by ACL LIST.
+    /// For ACL LIST.
     People,
-    /// A server, from a file: what stands in parentheses is read twice there.
+    /// For a file. Words in parentheses are quoted because they are parsed twice on load.
     File,
 }
 
 impl Selector {
-    /// Allows nothing but perhaps channels, in any database.
+    /// Creates a selector with no commands, no keys, the default channels and all databases.
     pub(super) fn new(defaults: Defaults) -> Self {
         let mut channels = Channels::default();
         channels.reset(defaults.all_channels);
@@ -39,7 +38,6 @@ impl Selector {
         }
     }
 
-    /// Whether nothing is forbidden.
     pub(super) fn allows_all(&self) -> bool {
         self.keys.are_all
             && self.channels.are_all
@@ -47,32 +45,32 @@ impl Selector {
             && self.commands.allows_all()
     }
 
-    /// `+@all -get`
+    /// Returns the command rules, such as `+@all -get`.
     pub fn commands(&self) -> String {
         self.commands.describe()
     }
 
-    /// `~a* %R~b`
+    /// Returns the key rules, such as `~a* %R~b`.
     pub fn keys(&self) -> Vec<u8> {
         self.keys.rules().join(&b' ')
     }
 
-    /// `&a* &b`
+    /// Returns the channel rules, such as `&a* &b`.
     pub fn channels(&self) -> Vec<u8> {
         self.channels.rules().join(&b' ')
     }
 
-    /// `db=0,1`; none = all.
+    /// Returns the database rule, such as `db=0,1`, or `None` if all databases are allowed.
     pub fn databases(&self) -> Option<String> {
         self.databases.list()
     }
 
-    /// All rules in a line.
+    /// Returns all rules on one line.
     pub(super) fn line(&self) -> Vec<u8> {
         self.words().join(&b' ')
     }
 
-    /// The same in parentheses.
+    /// Returns all rules on one line, in parentheses.
     pub(super) fn line_in_parentheses(&self, reader: Reader) -> Vec<u8> {
         let mut line = b"(".to_vec();
         for (number, word) in self.words().iter().enumerate() {

@@ -1,4 +1,4 @@
-//! All users and roles as they are at one moment.
+//! A point-in-time snapshot of all users and roles.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::selector::Reader;
 use super::user::User;
 use super::{DEFAULT_USER, Defaults, RuleError, join_selectors};
 
-/// See the module. There is always a default user.
+/// Users and roles by name. Always contains the default user.
 #[derive(Debug, Clone)]
 pub struct AclSnapshot {
     users: BTreeMap<Vec<u8>, Arc<User>>,
@@ -20,19 +20,19 @@ pub struct AclSnapshot {
     next_serial: u64,
 }
 
-/// Why rules of ACL SETUSER and ACL SETROLE are not taken.
+/// An error from ACL SETUSER or ACL SETROLE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeError {
-    /// Nobody can have this name, for this reason.
+    /// The name is invalid for the given reason.
     Name(&'static str),
-    /// A selector that begins with this does not end.
+    /// The selector that starts with this word has no closing parenthesis.
     Open(Vec<u8>),
-    /// A rule, without the password that may stand in it.
+    /// An invalid rule, with passwords redacted.
     Rule(Vec<u8>, RuleError),
 }
 
 impl AclSnapshot {
-    /// Only the default user, who may everything with the password of `requirepass`.
+    /// Creates an ACL with only the default user, which is unrestricted and has the password from `requirepass`.
     pub fn new(params: &Params, commands: &'static CommandIndex) -> Self {
         let defaults = Defaults::of(params, commands);
         let mut acl = AclSnapshot {
@@ -56,82 +56,81 @@ impl AclSnapshot {
         User::new(name, self.next_serial, defaults)
     }
 
-    /// Takes a user in place of the one of its name.
+    /// Inserts `user`, replacing any user of the same name.
     ///
     /// # Errors
-    /// It has a role that does not exist.
+    /// Fails if the user has a role that does not exist.
     pub(super) fn put(&mut self, mut user: User) -> Result<(), RuleError> {
         user.settle(&self.roles)?;
         self.users.insert(user.name.clone(), Arc::new(user));
         Ok(())
     }
 
-    /// The user of this name.
     pub fn user(&self, name: &[u8]) -> Option<&Arc<User>> {
         self.users.get(name)
     }
 
-    /// The same user with the rules of now; none if it is no more, though another one may have its name.
+    /// Returns the current version of `user`, or `None` if it was deleted, even if its name has been reused.
     pub fn same(&self, user: &User) -> Option<&Arc<User>> {
         self.user(&user.name)
             .filter(|known| known.serial == user.serial)
     }
 
-    /// All users by name.
+    /// Iterates over the users in name order.
     pub fn users(&self) -> impl Iterator<Item = &Arc<User>> {
         self.users.values()
     }
 
-    /// The role of this name.
     pub fn role(&self, name: &[u8]) -> Option<&Arc<Role>> {
         self.roles.get(name)
     }
 
-    /// All roles by name.
+    /// Iterates over the roles in name order.
     pub fn roles(&self) -> impl Iterator<Item = &Arc<Role>> {
         self.roles.values()
     }
 
-    /// Names of the users that have a role.
+    /// Returns the names of the users that have `role`.
     pub fn users_of<'a>(&'a self, role: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         let has_it = move |user: &&Arc<User>| user.roles.iter().any(|name| name == role);
         self.users().filter(has_it).map(|user| user.name.as_slice())
     }
 
-    /// Whether connections need not log in: the default user is on and has no password.
+    /// Returns whether clients need not authenticate: the default user is enabled and has `nopass`.
     pub fn is_open(&self) -> bool {
         self.user(DEFAULT_USER)
             .is_some_and(|user| user.is_on && user.is_free)
     }
 
-    /// Whether this user takes any password.
+    /// Returns whether the user `name` accepts any password.
     pub fn is_free(&self, name: &[u8]) -> bool {
         self.user(name).is_some_and(|user| user.is_free)
     }
 
-    /// Who logs in by this name and password. To find out takes as long whether there is such a user or not.
+    /// Returns the user with these credentials. Hashes the password first, so that timing does not reveal whether the
+    /// user exists.
     pub fn log_in(&self, name: &[u8], password: &[u8]) -> Option<&Arc<User>> {
         let given = PasswordHash::of(password);
         let user = self.user(name).filter(|user| user.is_on)?;
         user.takes(&given).then_some(user)
     }
 
-    /// The password of the default user is another one, or none is asked.
+    /// Replaces the default user's passwords. `None` sets `nopass`.
     pub fn set_default_password(&mut self, password: Option<PasswordHash>) {
         if let Some(user) = self.users.get_mut(DEFAULT_USER) {
             set_password(Arc::make_mut(user), password);
         }
     }
 
-    /// Whoever has this name is somebody else from now on: the next rules begin with nothing.
+    /// Drops a user, even the default one, so that the next rules for its name start from scratch.
     pub(super) fn forget_user(&mut self, name: &[u8]) {
         self.users.remove(name);
     }
 
-    /// ACL SETUSER: all rules are applied or none.
+    /// Applies the rules of ACL SETUSER atomically.
     ///
     /// # Errors
-    /// The first thing that is wrong.
+    /// Returns the first error.
     pub fn set_user<'a>(
         &mut self,
         name: &[u8],
@@ -156,10 +155,10 @@ impl AclSnapshot {
             .map_err(|error| ChangeError::Rule(last_roles.to_vec(), error))
     }
 
-    /// ACL SETROLE: all rules are applied or none. It holds for all who have the role.
+    /// Applies the rules of ACL SETROLE atomically and updates all users that have the role.
     ///
     /// # Errors
-    /// The first thing that is wrong.
+    /// Returns the first error.
     pub fn set_role<'a>(
         &mut self,
         name: &[u8],
@@ -187,17 +186,18 @@ impl AclSnapshot {
         Ok(())
     }
 
-    /// Whether there was such a user; the default one stays.
+    /// Removes a user and returns whether it did. The default user cannot be removed.
     pub fn remove_user(&mut self, name: &[u8]) -> bool {
         name != DEFAULT_USER && self.users.remove(name).is_some()
     }
 
-    /// Whether there was such a role; nobody may have it.
+    /// Removes a role and returns whether it did. A role in use cannot be removed.
     pub fn remove_role(&mut self, name: &[u8]) -> bool {
         self.users_of(name).next().is_none() && self.roles.remove(name).is_some()
     }
 
-    /// Becomes what a file says. Users who were there before are still who they were: they need not log in again.
+    /// Replaces the ACL with one loaded from a file. Existing users keep their identity, so their clients stay
+    /// authenticated.
     pub fn replace_by(&mut self, mut read: AclSnapshot) {
         for (name, user) in &mut read.users {
             let known = self.users.get(name);
@@ -208,13 +208,13 @@ impl AclSnapshot {
         *self = read;
     }
 
-    /// A line for each role, then for each user.
+    /// Returns one line per role, then one per user.
     pub fn lines(&self, reader: Reader) -> impl Iterator<Item = Vec<u8>> {
         let roles = self.roles().map(move |role| role.line(reader));
         roles.chain(self.users().map(move |user| user.line(reader)))
     }
 
-    /// 64 hex digits that are the same where [`AclSnapshot::lines`] are.
+    /// Returns the hex-encoded SHA-256 of [`AclSnapshot::lines`].
     pub fn digest(&self) -> String {
         let lines: Vec<Vec<u8>> = self.lines(Reader::People).collect();
         sha256_hex(&lines.join(&b'\n'))
@@ -242,7 +242,7 @@ fn joined<'a>(rules: impl Iterator<Item = &'a [u8]>) -> Result<Vec<Vec<u8>>, Cha
         .map_err(|number| ChangeError::Open(without_password(rules[number])))
 }
 
-/// Users of any name but one that no file could hold.
+/// Rejects usernames that an ACL file could not represent.
 fn check_user_name(name: &[u8]) -> Result<(), ChangeError> {
     match name {
         [] => Err(ChangeError::Name("Usernames can't be empty")),

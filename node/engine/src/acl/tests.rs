@@ -1,4 +1,4 @@
-//! Rules, and what follows from them, without a server.
+//! Unit tests for ACL rules and permission checks.
 
 use almandine_catalog::params::Params;
 use almandine_catalog::{Acl, CommandId, Flags, OwnedRequest};
@@ -29,7 +29,7 @@ fn acl(lines: &[&str]) -> AclSnapshot {
     acl
 }
 
-/// In database 0.
+/// Builds an ACL request in database 0.
 fn wanted(id: CommandId, request: &OwnedRequest) -> Request<'_> {
     Request {
         id,
@@ -39,7 +39,7 @@ fn wanted(id: CommandId, request: &OwnedRequest) -> Request<'_> {
     }
 }
 
-/// Whether `user` may have `line` run in database 0: `yes`, or what is forbidden.
+/// Checks whether `user` may run `line` in database 0. Returns `yes` or the denial.
 fn asked(acl: &AclSnapshot, user: &str, line: &str) -> String {
     let words = words(line);
     let request = OwnedRequest::new(words.iter().map(Vec::as_slice));
@@ -87,7 +87,7 @@ fn reading_and_writing_are_different_rights() {
         ("COPY w r", "Key 1"),
         ("SORT r STORE w", "yes"),
         ("SORT r STORE r", "Key 3"),
-        // Whether there is a key, and of which type, tells anybody who may do anything with it.
+        // Any permission on a key is enough to check its existence and type.
         ("EXISTS w", "yes"),
         ("EXISTS x", "Key 1"),
         ("BITFIELD r GET u8 0", "yes"),
@@ -153,7 +153,7 @@ fn a_role_adds_to_the_rules_of_its_users_and_changes_with_all() {
     }
 }
 
-/// Every command is in the categories that COMMAND tells of, and only those that are allowed can be run.
+/// `+@category` allows exactly the commands that COMMAND reports in that category.
 #[test]
 fn each_category_allows_its_commands_and_no_others() {
     for (name, category) in Acl::all().iter_names() {
@@ -233,7 +233,7 @@ const NEARLY_RIGHT: &[&str] = &[
     "db=",
 ];
 
-/// Rules that are nearly right are taken or refused; what is taken is read back from both kinds of files.
+/// Fuzzes with valid and almost valid rules. Accepted rules must survive a round trip through an ACL file.
 #[test]
 fn whatever_rules_are_taken_files_hold_them() {
     let params = Params::default();
@@ -260,7 +260,6 @@ fn whatever_rules_are_taken_files_hold_them() {
     assert!(taken > 2_000, "{taken}");
 }
 
-/// What is prepared for each command says the same as the rules themselves.
 #[test]
 fn prepared_decisions_are_those_of_the_rules() {
     const RULES: &[&str] = &[
@@ -341,7 +340,7 @@ fn a_connection_is_who_it_was_until_its_user_is_gone() {
     assert_eq!(login.access(), Access::Full, "until it looks");
     assert!(login.look(&accounts));
     assert_eq!(login.access(), Access::Limited);
-    // Who is in stays in; nobody else gets in.
+    // Disabling a user keeps its clients authenticated but rejects new logins.
     change("off");
     assert!(login.look(&accounts) && login.is_in());
     assert!(accounts.acl().log_in(b"bob", b"p").is_none());

@@ -1,4 +1,4 @@
-//! A user: how somebody logs in, and what that allows.
+//! An ACL user: credentials and permissions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -13,33 +13,30 @@ use super::role::{self, Role, write_selectors};
 use super::selector::{Reader, Selector};
 use super::{Defaults, RuleError};
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub struct User {
-    /// How AUTH names it.
     pub name: Vec<u8>,
-    /// No other user has it, not even a later one of the same name.
+    /// Unique ID, never reused even by a later user with the same name.
     pub(super) serial: u64,
-    /// Whether it may log in.
     pub is_on: bool,
-    /// Whether any password will do.
+    /// Whether any password is accepted.
     pub is_free: bool,
-    /// Kept for files: payloads of RESTORE are always checked.
+    /// Kept only to be written back to files: RESTORE payloads are always validated.
     skips_sanitizing: bool,
     passwords: Vec<PasswordHash>,
-    /// The first is that of its own rules, further ones stand in parentheses.
+    /// The root selector, followed by those given in parentheses.
     pub selectors: Vec<Arc<Selector>>,
     /// Names of roles.
     pub roles: Vec<Vec<u8>>,
-    /// Those of its own and of its roles: what one of them allows is allowed.
+    /// The selectors of the user and of its roles. A request is allowed if any one allows it.
     pub(super) all: Vec<Arc<Selector>>,
-    /// What these say, once somebody asks: most users of a large file are not there.
+    /// Built lazily, because most users in a large ACL file are not connected.
     pub(super) decisions: OnceLock<Decisions>,
     may_all: bool,
 }
 
 impl User {
-    /// Somebody who may nothing, and cannot log in.
+    /// Creates a disabled user with no permissions.
     pub(super) fn new(name: &[u8], serial: u64, defaults: Defaults) -> Self {
         User {
             name: name.to_vec(),
@@ -56,15 +53,15 @@ impl User {
         }
     }
 
-    /// The commands that its rules may name.
+    /// Returns the command table that rules refer to.
     pub(super) fn commands(&self) -> &'static CommandIndex {
         self.selectors[0].commands.index
     }
 
-    /// Applies one rule; [`User::settle`] must follow the last one.
+    /// Applies one rule. Call [`User::resolve_roles`] after the last one.
     ///
     /// # Errors
-    /// Why it is not taken.
+    /// Fails if the rule is invalid.
     pub(super) fn apply(&mut self, rule: &[u8], defaults: Defaults) -> Result<(), RuleError> {
         match rule.to_ascii_lowercase().as_slice() {
             b"on" => self.is_on = true,
@@ -115,10 +112,10 @@ impl User {
         Ok(())
     }
 
-    /// Looks up the roles, and what all rules together allow.
+    /// Resolves role names and recomputes the effective permissions.
     ///
     /// # Errors
-    /// There is no role of this name.
+    /// Fails if a role does not exist.
     pub(super) fn settle(&mut self, roles: &BTreeMap<Vec<u8>, Arc<Role>>) -> Result<(), RuleError> {
         self.all = self.selectors.clone();
         for name in &self.roles {
@@ -130,31 +127,31 @@ impl User {
         Ok(())
     }
 
-    /// Whether nothing is forbidden, so that nobody need ask.
+    /// Returns whether the user is allowed everything, so that checks can be skipped.
     #[inline]
     pub fn may_all(&self) -> bool {
         self.may_all
     }
 
-    /// Whether somebody who gives this password is the user. All passwords are compared, each in the same time.
+    /// Returns whether `given` authenticates this user. Compares against every password, each in constant time.
     pub fn takes(&self, given: &PasswordHash) -> bool {
         let is_known = |found: bool, known: &PasswordHash| found | known.is_same(given);
         self.is_free || self.passwords.iter().fold(false, is_known)
     }
 
-    /// Whether it may listen to this channel or pattern, or speak on it.
+    /// Returns whether the user may subscribe or publish to this channel or pattern.
     pub fn may_hear(&self, kind: Kind, name: &[u8]) -> bool {
         let mut selectors = self.all.iter();
         selectors.any(|selector| selector.channels.allow(kind, name))
     }
 
-    /// Whether it may know what becomes of this key.
+    /// Returns whether the user has read permission on `key`.
     pub fn may_read(&self, key: &[u8]) -> bool {
         let mut selectors = self.all.iter();
         self.may_all || selectors.any(|selector| selector.keys.allow(key, Rights::READ))
     }
 
-    /// `on`, `nopass` and the like.
+    /// Returns flags such as `on` and `nopass`.
     pub fn flags(&self) -> Vec<&'static str> {
         let mut flags = vec![if self.is_on { "on" } else { "off" }];
         if self.is_free {
@@ -167,12 +164,12 @@ impl User {
         flags
     }
 
-    /// The SHA-256 of each.
+    /// Returns the SHA-256 hashes of the passwords.
     pub fn passwords(&self) -> &[PasswordHash] {
         &self.passwords
     }
 
-    /// `user name rule...`
+    /// Formats the user as `user name rule...`.
     pub fn line(&self, reader: Reader) -> Vec<u8> {
         let mut line = [b"user ", self.name.as_slice()].concat();
         for flag in self.flags() {

@@ -1,6 +1,6 @@
-//! The connections of this node as others see them: CLIENT LIST, CLIENT KILL, INFO clients.
+//! The client registry behind CLIENT LIST, CLIENT KILL and INFO clients.
 //!
-//! A connection writes its own entry with plain stores, once per batch; readers see values that are at most a batch old.
+//! Each connection updates its entry with relaxed stores once per batch, so readers see values at most one batch old.
 
 pub mod pause;
 mod payload;
@@ -19,18 +19,18 @@ use crate::acl::DEFAULT_USER;
 use crate::journal::Awaited;
 use crate::process::moment::now_ms;
 
-/// One connection.
+/// The state of a connection that is visible to all threads.
 #[derive(Debug)]
 pub struct Client {
-    /// Rises with every connection, never reused.
+    /// Monotonically increasing and never reused.
     pub id: u64,
     /// Address of the peer as CLIENT LIST prints it: `ip:port`, or `path:0` of a unix socket.
     pub peer: String,
-    /// Address at this end.
+    /// Local address of the socket.
     pub local: String,
-    /// File descriptor, for people.
+    /// File descriptor, for display only.
     pub fd: AtomicI32,
-    /// Number of the thread that carries it.
+    /// Index of the worker thread that serves the connection.
     pub worker: AtomicUsize,
     /// Unix time in milliseconds.
     pub created_ms: i64,
@@ -44,19 +44,18 @@ pub struct Client {
     pub bytes_in: AtomicU64,
     /// Bytes written.
     pub bytes_out: AtomicU64,
-    /// Bytes of the query buffer that wait to be parsed.
+    /// Unparsed bytes in the query buffer.
     pub query_buffer: AtomicU64,
-    /// Bytes of replies that the socket has not taken yet.
+    /// Reply bytes not yet written to the socket.
     pub output_buffer: AtomicU64,
     /// Bytes allocated for the two buffers and for replies that wait for the journal.
     pub buffer_memory: AtomicU64,
-    /// Unix time in milliseconds since when more replies wait than the soft limit of its class allows; 0 = fewer wait.
+    /// Unix time in milliseconds at which the output buffer exceeded its soft limit, or 0 while it is below.
     pub backlog_since_ms: AtomicI64,
-    /// Of a connection over TLS: the users that its certificate may stand for, as `tls-auth-clients-user` says.
+    /// For a TLS connection, the candidate usernames from its certificate, according to `tls-auth-clients-user`.
     pub tls: Option<Vec<String>>,
-    /// What changes rarely.
     pub profile: Mutex<Profile>,
-    /// Where messages for this connection go; a client made by a test has none.
+    /// Handle for sending to the connection; `None` for internal and test clients.
     mailbox: Mutex<Option<Box<dyn Mailbox>>>,
 }
 
@@ -69,70 +68,67 @@ pub struct Profile {
     pub lib_name: Vec<u8>,
     /// CLIENT SETINFO LIB-VER.
     pub lib_ver: Vec<u8>,
-    /// The user of AUTH.
+    /// The authenticated user.
     pub user: Vec<u8>,
-    /// Number of the database.
+    /// The selected database.
     pub db: usize,
-    /// 2 or 3.
+    /// RESP version: 2 or 3.
     pub resp: u8,
-    /// Channels, patterns, shard channels.
+    /// Number of subscribed channels, patterns and shard channels.
     pub subscriptions: [usize; 3],
-    /// Queued commands; none outside of MULTI.
+    /// Number of queued commands, or `None` outside MULTI.
     pub multi: Option<usize>,
     /// Bytes of queued commands.
     pub multi_memory: usize,
-    /// Watched keys.
+    /// Number of watched keys.
     pub watched: usize,
-    /// Waits in a blocking command.
+    /// Whether the client is in a blocking command.
     pub blocked: bool,
-    /// Bytes of the arguments of that command.
+    /// Bytes held by the arguments of the blocking command.
     pub blocked_memory: usize,
     /// CLIENT NO-EVICT.
     pub no_evict: bool,
     /// CLIENT NO-TOUCH.
     pub no_touch: bool,
-    /// It has asked for this node's promotion, and stays connected when that happens.
+    /// The client requested this node's promotion and stays connected when it happens.
     pub wants_promotion: bool,
     /// READONLY.
     pub is_readonly: bool,
     /// MONITOR.
     pub monitors: bool,
-    /// Whether another node is behind it, and which.
     pub peer: Peer,
     /// CLIENT TRACKING.
     pub tracking: Option<Tracking>,
 }
 
-/// How a client tracks the keys it reads.
+/// CLIENT TRACKING options.
 #[derive(Debug, Clone, Copy)]
 pub struct Tracking {
-    /// Id of the client that is told in its place; 0 = none.
+    /// ID of the client that receives the invalidations instead, or 0 for no redirection.
     pub redirect: u64,
     /// BCAST.
     pub broadcast: bool,
-    /// The client that was to be told is gone.
+    /// The redirect target has disconnected.
     pub is_broken: bool,
 }
 
-/// Who is at the other end of a connection.
+/// The role of the remote end of a connection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Peer {
-    /// A client.
     #[default]
     Client,
-    /// A replica of ours.
     Replica,
-    /// Our primary.
     Primary,
 }
 
-/// How a connection is reached from any thread. None of these waits for it.
+/// A non-blocking handle to a connection, usable from any thread.
 pub trait Mailbox: fmt::Debug + Send + Sync {
-    /// Bytes out of band, or the answer to a blocked command; `awaits` = what of the journal must be safe before they leave.
+    /// Sends a push message or the reply to a blocked command. If `awaits` is set, the bytes are held until the journal
+    /// is durable up to that point.
     fn deliver(&self, bytes: Payload, next: Next, awaits: Option<Awaited>);
-    /// It ends.
+    /// Closes the connection.
     fn kill(&self);
-    /// It goes to the thread of this number, as soon as nothing is under way. The links of replication stay where they are.
+    /// Moves the connection to thread `worker` once it is idle. Replication links do not move.
     fn relocate(&self, worker: usize);
 }
 
@@ -144,7 +140,7 @@ pub struct Clients {
     unevictable_memory: AtomicU64,
 }
 
-/// What is known of a connection when it is accepted; see [`Client`].
+/// The fields of a [`Client`] that are known at accept time.
 #[derive(Debug)]
 pub struct Identity {
     /// See [`Client::id`].
@@ -159,11 +155,11 @@ pub struct Identity {
     pub worker: usize,
 }
 
-/// Bytes that a connection holds for itself: its actor, its session, its entry.
+/// Fixed overhead per connection in bytes: its actor, session and registry entry.
 const CONNECTION_MEMORY: u64 = 2048;
 
 impl Client {
-    /// A connection that has said nothing yet.
+    /// Creates the entry for a newly accepted connection.
     pub fn new(
         Identity {
             id,
@@ -197,27 +193,28 @@ impl Client {
         }
     }
 
-    /// The same, over TLS or not; see [`Client::tls`].
+    /// Sets [`Client::tls`].
     #[must_use]
     pub fn over_tls(self, tls: Option<Vec<String>>) -> Self {
         Client { tls, ..self }
     }
 
-    /// Bytes that it holds: itself, what it has not sent whole, what it has not read, what waits to be run.
+    /// Returns the bytes used by the connection: fixed overhead, I/O buffers, and queued or blocked commands.
     pub fn memory(&self, profile: &Profile) -> u64 {
         let buffers = self.buffer_memory.load(Ordering::Relaxed);
         let requests = profile.multi_memory + profile.blocked_memory;
         CONNECTION_MEMORY + buffers + requests as u64
     }
 
-    /// From now on another actor has the connection, on the thread `worker`; none = nobody.
+    /// Records that another actor, on thread `worker`, now owns the connection. `mailbox` is `None` while it has no
+    /// owner.
     pub fn settle(&self, worker: usize, fd: i32, mailbox: Option<Box<dyn Mailbox>>) {
         self.fd.store(fd, Ordering::Relaxed);
         self.worker.store(worker, Ordering::Relaxed);
         *self.mailbox() = mailbox;
     }
 
-    /// Nobody: for requests of the node itself. Id 0, which no connection has.
+    /// Creates a client for the node's internal requests. Its ID is 0, which no connection has.
     pub fn internal() -> Self {
         let identity = Identity {
             id: 0,
@@ -229,38 +226,38 @@ impl Client {
         Client::new(identity, None)
     }
 
-    /// This is its last command, as others see it.
+    /// Records the command shown by CLIENT LIST.
     pub fn runs(&self, command: CommandId) {
         let number = u32::try_from(command.index()).unwrap_or(u32::MAX);
         self.last_command.store(number, Ordering::Relaxed);
     }
 
-    /// Whether it came by a unix socket.
+    /// Returns whether the client connected over a Unix socket.
     pub fn is_unix(&self) -> bool {
         self.peer.ends_with(":0")
     }
 
-    /// Whether the peer is on this machine.
+    /// Returns whether the peer is on this host.
     pub fn is_local(&self) -> bool {
         let peer = self.peer.parse::<std::net::SocketAddr>();
         self.is_unix() || peer.is_ok_and(|peer| peer.ip().to_canonical().is_loopback())
     }
 
-    /// Sends it bytes, and says what follows; `awaits` = what of the journal must be safe before they leave.
+    /// Sends `bytes` to the client. See [`Mailbox::deliver`].
     pub fn deliver(&self, bytes: Payload, next: Next, awaits: Option<Awaited>) {
         if let Some(mailbox) = &*self.mailbox() {
             mailbox.deliver(bytes, next, awaits);
         }
     }
 
-    /// Closes it.
+    /// Closes the connection.
     pub fn kill(&self) {
         if let Some(mailbox) = &*self.mailbox() {
             mailbox.kill();
         }
     }
 
-    /// Asks it to go to the thread of this number.
+    /// Requests a move to thread `worker`.
     pub fn relocate(&self, worker: usize) {
         if let Some(mailbox) = &*self.mailbox() {
             mailbox.relocate(worker);
@@ -271,14 +268,14 @@ impl Client {
         self.mailbox.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The rarely changing parts, locked.
+    /// Locks and returns the profile.
     pub fn profile(&self) -> MutexGuard<'_, Profile> {
         self.profile.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Profile {
-    /// Of a connection that has said nothing yet.
+    /// Returns the profile of a new connection.
     pub fn fresh() -> Self {
         Profile {
             resp: 2,
@@ -287,7 +284,6 @@ impl Profile {
         }
     }
 
-    /// The version of the protocol.
     pub fn version(&self) -> Version {
         match self.resp {
             3 => Version::Resp3,
@@ -295,19 +291,19 @@ impl Profile {
         }
     }
 
-    /// Whether it listens to anything.
+    /// Returns whether the client has any subscription.
     pub fn is_subscribed(&self) -> bool {
         self.subscriptions.iter().any(|count| *count > 0)
     }
 }
 
 impl Clients {
-    /// The next id.
+    /// Allocates a client ID.
     pub fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// The id of the youngest connection.
+    /// Returns the most recently allocated ID.
     pub fn last_id(&self) -> u64 {
         self.last_id.load(Ordering::Relaxed)
     }
@@ -322,27 +318,23 @@ impl Clients {
         self.unevictable_memory.store(bytes, Ordering::Relaxed);
     }
 
-    /// A connection begins.
     pub fn add(&self, client: Arc<Client>) {
         self.lock().insert(client.id, client);
     }
 
-    /// A connection is over.
     pub fn remove(&self, id: u64) {
         self.lock().remove(&id);
     }
 
-    /// How many there are.
     pub fn count(&self) -> usize {
         self.lock().len()
     }
 
-    /// One of them.
     pub fn get(&self, id: u64) -> Option<Arc<Client>> {
         self.lock().get(&id).cloned()
     }
 
-    /// All of them, oldest first.
+    /// Returns all clients, oldest first.
     pub fn all(&self) -> Vec<Arc<Client>> {
         self.lock().values().cloned().collect()
     }
@@ -356,7 +348,7 @@ impl Clients {
 pub(crate) mod testing {
     use super::*;
 
-    /// A connection that nobody has made.
+    /// Creates a client without a socket.
     pub(crate) fn client(id: u64) -> Arc<Client> {
         let identity = Identity {
             id,
@@ -369,13 +361,13 @@ pub(crate) mod testing {
     }
 }
 
-/// What a connection does when it has got a parcel.
+/// The action that a connection takes after a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// Nothing: it was a message.
+    /// No action: the payload was a push message.
     Nothing,
-    /// It was the answer to a blocked command: the next request.
+    /// The payload was the reply to a blocked command; continue with the next request.
     Request,
-    /// It ends.
+    /// Close the connection.
     End,
 }

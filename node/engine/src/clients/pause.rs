@@ -1,52 +1,50 @@
-//! Whose commands wait for what: CLIENT PAUSE, a failover at either end, the start and the end of the node. Each pause has its own
-//! end; none ends another.
+//! Client pauses for CLIENT PAUSE, failover, startup and shutdown. Each purpose has an independent deadline.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
-/// Until somebody ends it.
+/// Deadline of a pause that lasts until it is ended explicitly.
 pub const FOR_EVER_MS: i64 = i64::MAX;
 
-/// Why commands wait.
+/// The reason for a pause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// CLIENT PAUSE.
     Client,
-    /// FAILOVER: what is written now would be lost.
+    /// FAILOVER is in progress, so new writes would be lost.
     Failover,
-    /// The node is about to end.
+    /// The node is shutting down.
     Ending,
-    /// The node is named as the primary, and may not act yet.
+    /// The node has been designated primary but may not accept writes yet.
     Accession,
-    /// The node has read its files, and its cluster has not given it a role yet.
+    /// The node has loaded its data, but the cluster has not assigned it a role yet.
     Startup,
 }
 
 /// One pause for each [`Purpose`].
 type ByPurpose = [Running; Purpose::Startup as usize + 1];
 
-/// Whose commands wait.
+/// The commands that a pause blocks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum PauseScope {
-    /// Those that may write.
+    /// Commands that may write.
     #[default]
     Writers,
-    /// All.
     All,
 }
 
-/// See the module.
+/// The node's active pauses and the clients waiting on them.
 #[derive(Debug, Default)]
 pub struct Pause {
     running: Mutex<ByPurpose>,
-    /// Until when those that may write wait, and until when all do: Unix time in milliseconds. Made of `running`.
+    /// Deadlines for writes and for all commands, in Unix milliseconds. Derived from `active`.
     writers_until_ms: AtomicI64,
     all_until_ms: AtomicI64,
-    /// How often a pause was ended before its time.
+    /// Number of times that a pause was ended early.
     ended: AtomicU64,
-    /// The clients that wait, by id.
+    /// Waiting clients by ID.
     waiting: Mutex<BTreeMap<u64, Waker>>,
 }
 
@@ -56,18 +54,17 @@ struct Running {
     whom: PauseScope,
 }
 
-/// A client that waits for the end of a pause; counted while this lives.
+/// Registers a client as waiting on a pause until dropped.
 pub struct Paused {
     pause: Arc<Pause>,
     client: u64,
     ended: u64,
-    /// When the first of the pauses runs out, Unix time in milliseconds.
+    /// The earliest pause deadline, in Unix milliseconds.
     until_ms: i64,
 }
 
 impl Pause {
-    /// Pauses until `until_ms` (Unix time). A running pause of the same purpose is never shortened, and one of all commands
-    /// stays one.
+    /// Pauses until `until_ms` (Unix time). Never shortens or narrows an active pause with the same purpose.
     pub fn begin(&self, purpose: Purpose, until_ms: i64, whom: PauseScope, now_ms: i64) {
         self.change(|running| {
             let running = &mut running[purpose as usize];
@@ -77,7 +74,7 @@ impl Pause {
         });
     }
 
-    /// The pause of this purpose is over. Wakes all who wait: their requests are tried again.
+    /// Ends the pause for `purpose` and wakes all waiting clients so that they retry.
     pub fn end(&self, purpose: Purpose) {
         self.change(|running| running[purpose as usize] = Running::default());
         self.ended.fetch_add(1, Ordering::AcqRel);
@@ -98,31 +95,31 @@ impl Pause {
             .store(writers_until_ms, Ordering::Release);
     }
 
-    /// Whether there is a pause of this purpose.
+    /// Returns whether a pause for `purpose` is active.
     pub fn is_on(&self, purpose: Purpose, now_ms: i64) -> bool {
         lock(&self.running)[purpose as usize].until_ms > now_ms
     }
 
-    /// When the next pause runs out; `now_ms` if there is none.
+    /// Returns the earliest pause deadline, or `now_ms` if no pause is active.
     fn next_end_ms(&self, now_ms: i64) -> i64 {
         let ends = lock(&self.running).map(|running| running.until_ms);
         let ends = ends.into_iter().filter(|until_ms| *until_ms > now_ms);
         ends.min().unwrap_or(now_ms)
     }
 
-    /// Whether a command must wait; `may_write` is asked only while writes alone are paused.
+    /// Returns whether a command must wait. `may_write` is called only during a write-only pause.
     #[inline]
     pub fn stops(&self, now_ms: i64, may_write: impl FnOnce() -> bool) -> bool {
         self.holds_expiry(now_ms)
             && (self.all_until_ms.load(Ordering::Acquire) > now_ms || may_write())
     }
 
-    /// How many clients wait for the end.
+    /// Returns the number of waiting clients.
     pub fn waiting(&self) -> usize {
         lock(&self.waiting).len()
     }
 
-    /// Whether keys must not expire or be evicted just now.
+    /// Returns whether expiry and eviction are suspended.
     #[inline]
     pub fn holds_expiry(&self, now_ms: i64) -> bool {
         self.writers_until_ms.load(Ordering::Acquire) > now_ms
@@ -130,9 +127,9 @@ impl Pause {
 }
 
 impl Paused {
-    /// The client with this id begins to wait. `waker` is woken when a pause is ended before its time.
+    /// Registers `client` as waiting. `waker` is woken if a pause ends early.
     pub fn new(pause: Arc<Pause>, client: u64, waker: Waker, now_ms: i64) -> Self {
-        // In this order no end goes unnoticed.
+        // Register before reading the counter, so that no wakeup is lost.
         lock(&pause.waiting).insert(client, waker);
         let ended = pause.ended.load(Ordering::Acquire);
         let until_ms = pause.next_end_ms(now_ms);
@@ -144,12 +141,12 @@ impl Paused {
         }
     }
 
-    /// Milliseconds until a pause runs out.
+    /// Returns the milliseconds until the earliest pause deadline.
     pub fn left_ms(&self, now_ms: i64) -> u64 {
         u64::try_from(self.until_ms.saturating_sub(now_ms)).unwrap_or(0)
     }
 
-    /// Whether a pause was ended before its time, also if another one has begun since.
+    /// Returns whether a pause was ended early, even if another has started since.
     pub fn was_ended(&self) -> bool {
         self.pause.ended.load(Ordering::Acquire) != self.ended
     }
@@ -169,7 +166,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    /// Whether (a write, a read) must wait.
+    /// Returns whether a write and a read, respectively, must wait.
     fn stopped(pause: &Pause, now_ms: i64) -> (bool, bool) {
         (pause.stops(now_ms, || true), pause.stops(now_ms, || false))
     }

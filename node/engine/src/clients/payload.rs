@@ -1,11 +1,12 @@
-//! Bytes for a connection that it has not requested in the running batch.
+//! Bytes sent to a connection outside the replies of its current batch.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use crate::process::buffers::{Account, Charge};
 
-/// Messages of this size are shared by their subscribers. Shorter ones are copied, so that many leave in one write.
+/// Messages of at least this size are shared between subscribers. Shorter ones are copied, so that many fit in one
+/// write.
 const SHARE_FROM: usize = 8 << 10;
 
 /// Encoded messages, or the reply to a blocked command.
@@ -18,7 +19,7 @@ pub enum Payload {
 }
 
 impl Payload {
-    /// A message that may go to many subscribers.
+    /// Wraps a message that may go to many subscribers.
     pub(crate) fn for_many(mut bytes: Vec<u8>) -> Payload {
         if bytes.len() < SHARE_FROM {
             return Payload::Own(bytes);
@@ -28,7 +29,7 @@ impl Payload {
         Payload::Shared(Arc::new((bytes, charge)))
     }
 
-    /// The bytes that are allocated for this holder alone.
+    /// Returns the allocated bytes that are not shared with other connections.
     pub fn own_memory(&self) -> usize {
         match self {
             Payload::Own(bytes) => bytes.capacity(),

@@ -1,6 +1,6 @@
-//! What a connection has told the node about itself, and what it is in the middle of.
+//! Per-connection options and in-progress state.
 //!
-//! The session travels with the connection's batches: whoever executes a request holds the session alone.
+//! The session moves with the connection's batches, so the thread that executes a request has exclusive access to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,70 +16,69 @@ use crate::replication::{Announced, Attachment};
 /// The state of one connection that commands read and change.
 #[derive(Debug, Clone)]
 pub struct Session {
-    /// The connection as others see it (CLIENT LIST, CLIENT KILL); its id is never reused.
+    /// The connection's registry entry, used by CLIENT LIST and CLIENT KILL.
     pub client: Arc<Client>,
     /// Number of the selected database.
     pub db: usize,
     /// Chosen by HELLO.
     pub version: Version,
-    /// Who it is, and what that allows.
+    /// Authentication state.
     pub login: Login,
     /// CLIENT REPLY.
     pub replies: Replies,
-    /// CLIENT NO-TOUCH: reads leave the access clock alone.
+    /// CLIENT NO-TOUCH: reads do not update LRU/LFU data.
     pub no_touch: bool,
     /// CLIENT NO-EVICT.
     pub no_evict: bool,
-    /// READONLY: a replica may answer what its primary would.
+    /// READONLY: a replica may serve reads for its primary's slots.
     pub is_readonly: bool,
-    /// CLIENT CAPA redirect: a replica may send it to the primary.
+    /// CLIENT CAPA redirect: a replica may redirect the client to the primary.
     pub follows_redirects: bool,
     /// The connection has run a command while this node was a durable primary or had no role yet, so its client may expect
     /// linearizable reads.
     pub has_seen_primary: bool,
     /// The client has sent a message to other nodes of the cluster or group.
     pub has_published: bool,
-    /// ASKING: the next command is about a slot on its way here.
+    /// ASKING: the next command may access a slot that is being imported.
     pub is_asking: bool,
     /// CLIENT TRACKING.
     pub tracking: Tracks,
     /// Between MULTI and EXEC.
     pub transaction: Option<Transaction>,
-    /// How many keys are watched.
+    /// Number of watched keys.
     pub watched: usize,
-    /// How many channels, patterns and shard channels are subscribed.
+    /// Total number of subscribed channels, patterns and shard channels.
     pub subscriptions: usize,
-    /// Whether others see that it is between MULTI and EXEC.
+    /// Whether the client's profile currently shows it inside MULTI.
     pub shows_multi: bool,
-    /// Close the connection once the reply is out.
+    /// Close the connection after sending the reply.
     pub closing: bool,
-    /// While the first request of a batch has an argument so long that whoever keeps it should not copy it.
+    /// Set while the first request of the batch has an argument large enough to be stored without copying.
     pub whole: Option<Whole>,
-    /// Parts of the replies of the batch that runs.
+    /// Zero-copy values in the replies of the current batch.
     pub attached: Attached,
-    /// The offset of the journal after the last batch of this connection that has changed anything.
+    /// Journal offset after this connection's last write batch.
     pub written: u64,
     /// HIMPORT PREPARE.
     pub field_sets: Option<Box<FieldSets>>,
-    /// REPLCONF.
+    /// Options received with REPLCONF.
     pub announced: Option<Box<Announced>>,
-    /// Set by PSYNC, with `closing`: the connection goes on as that of a replica.
+    /// Set by PSYNC, together with `closing`: the connection becomes a replica link.
     pub attachment: Option<Box<Attachment>>,
 }
 
-/// A request that begins with its longest argument, in a block of its own:
-/// `argument \r\n | what precedes it in the request | what follows it`.
+/// A request in a dedicated buffer, rearranged so that its largest argument comes first: `argument \r\n | bytes before
+/// it | bytes after it`.
 #[derive(Debug, Clone)]
 pub struct Whole {
-    /// The block.
     pub block: Arc<Vec<u8>>,
-    /// Bytes of the argument.
+    /// Length of the large argument.
     pub length: usize,
-    /// Bytes of what precedes it.
+    /// Number of request bytes that originally preceded the argument.
     pub before: usize,
 }
 
-/// Long values that are not copied into the replies to which they belong.
+/// Large values that are spliced into replies without copying, with their positions in the reply buffer.
 #[derive(Debug, Clone, Default)]
 pub struct Attached(Vec<(usize, Shared)>);
 
@@ -88,38 +87,34 @@ pub struct Attached(Vec<(usize, Shared)>);
 pub enum Replies {
     /// Every reply is sent.
     On,
-    /// None is.
+    /// No reply is sent.
     Off,
-    /// Not the one of the next command (set by SKIP, which itself is silent).
+    /// Skip the next command's reply. Set by SKIP, which has no reply itself.
     SkipNext,
-    /// Not the one of this command.
+    /// Skip the current command's reply.
     SkipThis,
 }
 
 /// The requests between MULTI and EXEC.
 #[derive(Debug, Clone, Default)]
 pub struct Transaction {
-    /// In order.
     pub queued: Vec<Queued>,
-    /// Bytes that they hold.
+    /// Bytes held by the queued requests.
     pub memory: usize,
-    /// The database that the last of them will find selected, if one of them selects any.
+    /// The database chosen by the last queued SELECT, if any.
     pub db: Option<usize>,
-    /// A request could not be queued: EXEC answers EXECABORT.
+    /// A request could not be queued, so EXEC replies with EXECABORT.
     pub aborted: bool,
 }
 
 /// A request that waits for EXEC.
 #[derive(Debug, Clone)]
 pub struct Queued {
-    /// The number of its command.
     pub id: CommandId,
-    /// Its arguments.
     pub request: OwnedRequest,
 }
 
 impl Session {
-    /// A new connection.
     pub fn new(client: Arc<Client>, login: Login) -> Self {
         Session {
             client,
@@ -149,7 +144,7 @@ impl Session {
         }
     }
 
-    /// Logs in the user whom the certificate of the connection names, if there is one who may.
+    /// Authenticates as the first enabled user named by the client's TLS certificate, if any.
     pub fn log_in_by_certificate(&mut self, accounts: &Accounts) {
         let acl = accounts.acl();
         let names = self.client.tls.iter().flatten();
@@ -160,18 +155,17 @@ impl Session {
         }
     }
 
-    /// The state behind requests that no client has sent: those of files and of a primary.
+    /// Creates a session for commands from the AOF or the replication stream.
     pub fn internal() -> Self {
         Session::new(Arc::new(Client::internal()), Login::internal())
     }
 
-    /// The number of the connection.
     #[inline]
     pub fn id(&self) -> u64 {
         self.client.id
     }
 
-    /// Whether the shard knows nothing of the connection: it may go to another thread.
+    /// Returns whether the connection can move to another thread, which requires that the shard holds no state for it.
     pub fn is_plain(&self) -> bool {
         self.transaction.is_none()
             && self.watched == 0
@@ -182,7 +176,7 @@ impl Session {
             && !self.client.profile().monitors
     }
 
-    /// Whether only the commands of subscribers are allowed: RESP2 cannot tell a message from a reply.
+    /// Returns whether only subscriber commands are allowed: RESP2 cannot distinguish a message from a reply.
     #[inline]
     pub fn is_subscriber(&self) -> bool {
         self.subscriptions > 0 && self.version == Version::Resp2
@@ -190,14 +184,14 @@ impl Session {
 }
 
 impl Whole {
-    /// `argument` without a copy, if it is the one that the block begins with.
+    /// Returns a zero-copy handle to `argument` if it is the large argument.
     pub fn share(&self, argument: &[u8]) -> Option<Shared> {
         let is_first = std::ptr::eq(argument.as_ptr(), self.block.as_ptr());
         (is_first && argument.len() == self.length)
             .then(|| Shared::beginning_of(&self.block, self.length))?
     }
 
-    /// The first `end` bytes in the order in which they came.
+    /// Returns the first `end` bytes in their original order.
     pub fn in_order(&self, end: usize) -> Vec<u8> {
         let (argument, others) = self.block[..end].split_at(self.length + 2);
         let (before, after) = others.split_at(self.before);
@@ -206,30 +200,29 @@ impl Whole {
 }
 
 impl Attached {
-    /// `bytes` belong at `position` of the replies.
+    /// Splices `bytes` in at `position` in the reply buffer.
     pub fn push(&mut self, position: usize, bytes: Shared) {
         self.0.push((position, bytes));
     }
 
-    /// Whether there are none.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many bytes belong behind `position`.
+    /// Returns the number of bytes spliced in at or after `position`.
     #[inline]
     pub fn len_from(&self, position: usize) -> usize {
         let behind = self.0.iter().filter(|(at, _)| *at >= position);
         behind.map(|(_, bytes)| bytes.len()).sum()
     }
 
-    /// The replies end at `position`.
+    /// Drops the values at or after `position`.
     pub fn truncate(&mut self, position: usize) {
         self.0.retain(|(at, _)| *at < position);
     }
 
-    /// Cuts the replies from `start` on off `out`: whole, with what belongs to them.
+    /// Splits `out` at `start` and returns the tail with its spliced values copied in.
     pub fn cut_off(&mut self, out: &mut Vec<u8>, start: usize) -> Vec<u8> {
         let (mut whole, mut from) = (Vec::new(), start);
         for (at, bytes) in self.0.iter().filter(|(at, _)| *at >= start) {
@@ -243,31 +236,30 @@ impl Attached {
         whole
     }
 
-    /// Takes them, in order.
+    /// Removes and returns all values in order.
     #[inline]
     pub fn take(&mut self) -> Vec<(usize, Shared)> {
         std::mem::take(&mut self.0)
     }
 }
 
-/// What a session remembers of its tracking.
+/// A session's CLIENT TRACKING mode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Tracks {
-    /// Nothing.
     #[default]
     Nothing,
-    /// All keys it reads.
+    /// Tracks every key that the client reads.
     Reads,
-    /// Those that the command after CLIENT CACHING YES reads; whether that was said.
+    /// Tracks only the command after CLIENT CACHING YES, which sets the flag.
     OptIn(bool),
-    /// All but those that the command after CLIENT CACHING NO reads; whether that was said.
+    /// Tracks all but the command after CLIENT CACHING NO, which sets the flag.
     OptOut(bool),
-    /// Keys with certain prefixes, read or not.
+    /// BCAST: tracks keys by prefix, whether or not the client has read them.
     Prefixes,
 }
 
 impl Tracks {
-    /// Whether the keys that are read now are remembered.
+    /// Returns whether the keys read by the current command are tracked.
     pub(crate) fn remembers(self) -> bool {
         match self {
             Tracks::Nothing | Tracks::Prefixes => false,
@@ -277,7 +269,7 @@ impl Tracks {
         }
     }
 
-    /// What CLIENT CACHING has said is over.
+    /// Clears the flag set by CLIENT CACHING.
     pub(crate) fn forget_caching(&mut self) {
         match self {
             Tracks::OptIn(is_said) | Tracks::OptOut(is_said) => *is_said = false,
@@ -286,5 +278,5 @@ impl Tracks {
     }
 }
 
-/// The names of fields that a client has prepared, by the name that it has given them.
+/// Field lists from HIMPORT PREPARE, by name.
 pub type FieldSets = BTreeMap<Vec<u8>, Arc<[Vec<u8>]>>;

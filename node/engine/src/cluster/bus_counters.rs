@@ -1,49 +1,49 @@
-//! What the bus counts: everything that it has carried, and everything that it has dropped, by reason.
+//! Cluster bus counters: traffic, and drops by reason.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Why something was dropped.
+/// The reason that a frame or connection was dropped. The lowercased variant names are exported as metric labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// A connection that does not begin as one of a node.
+    /// The connection did not start with a bus handshake.
     Greeting,
-    /// Of a version that we do not speak.
+    /// Unsupported protocol version.
     Version,
     /// A frame that is too short or too long.
     Length,
-    /// A kind of frames that we do not know.
+    /// Unknown frame type.
     Kind,
-    /// Not made with our secret for this connection.
+    /// The authentication tag does not match this connection and secret.
     Tag,
-    /// Seen already, or something before it is missing.
+    /// The frame is replayed or out of sequence.
     Replay,
-    /// The connection has ended within a frame.
+    /// The connection closed in the middle of a frame.
     Truncated,
-    /// From another cluster; the link stays.
+    /// The frame is from another cluster. The link stays open.
     Cluster,
-    /// Another node than the one that was to be there.
+    /// The peer has an unexpected node ID.
     Stranger,
-    /// We ourselves.
+    /// The node connected to itself.
     Itself,
-    /// Nothing was heard for too long.
+    /// The link was idle for too long.
     Silence,
-    /// More connections than may wait to show who they are.
+    /// Too many connections are waiting to authenticate.
     Crowd,
-    /// More than may wait to be sent; the link stays.
+    /// The send queue is full. The link stays open.
     Queue,
-    /// No link to whom it was to be sent.
+    /// There is no link to the destination.
     NoLink,
-    /// On another machine, and nothing says who may be a node.
+    /// The peer is on another host and no `cluster-secret` is set.
     Protected,
-    /// It does not speak TLS, as nodes must.
+    /// The peer did not use TLS, which is required.
     Plain,
     /// Another running process has the same node ID.
     Duplicate,
 }
 
 impl Fault {
-    /// All of them, with what is wrong, for people.
+    /// Every reason with its human-readable description.
     pub const ALL: [(Fault, &'static str); 17] = [
         (Fault::Greeting, "it does not speak as a node"),
         (Fault::Version, "it speaks a version that we do not know"),
@@ -78,7 +78,6 @@ impl fmt::Display for Fault {
     }
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct BusCounters {
     sent: AtomicU64,
@@ -89,18 +88,18 @@ pub struct BusCounters {
 }
 
 impl BusCounters {
-    /// How often something was dropped for this reason.
+    /// Returns the number of drops for `reason`.
     pub fn dropped(&self, fault: Fault) -> u64 {
         self.faults[fault as usize].load(Ordering::Relaxed)
     }
 
-    /// Frames and their bytes that were sent, signs of life included.
+    /// Returns the number of frames and bytes sent, including keepalives.
     pub fn sent(&self) -> (u64, u64) {
         let bytes = self.sent_bytes.load(Ordering::Relaxed);
         (self.sent.load(Ordering::Relaxed), bytes)
     }
 
-    /// Frames and the bytes of their bodies that were received and taken.
+    /// Returns the number of frames and body bytes accepted.
     pub fn received(&self) -> (u64, u64) {
         let bytes = self.received_bytes.load(Ordering::Relaxed);
         (self.received.load(Ordering::Relaxed), bytes)

@@ -1,54 +1,51 @@
-//! What commands may want of the cluster.
+//! Cluster changes that commands can request.
 
 use std::net::IpAddr;
 
 use almandine_cluster::machine;
 
-/// What a command wants of the cluster.
 #[derive(Debug, Clone)]
 pub enum ClusterChange {
-    /// One after the other; the first that is refused ends them, those before it stay.
+    /// Applied in order, stopping at the first rejection. Earlier proposals are not rolled back.
     Orders(Vec<machine::Order>),
     /// CLUSTER MEET.
     Meet {
-        /// Where the other node is.
         ip: IpAddr,
-        /// Of the other node.
         bus_port: u16,
     },
-    /// CLUSTER MEET with a name, which is resolved off the command thread.
+    /// CLUSTER MEET with a hostname, which is resolved off the command thread.
     MeetHost {
-        /// The name of the other node.
         host: String,
-        /// Its client port.
+        /// The client port.
         port: u16,
-        /// Its bus port.
         bus_port: u16,
     },
     /// CLUSTER RESET.
     Reset {
-        /// Whether the node gets a new name.
+        /// Whether the node gets a new ID.
         is_hard: bool,
-        /// The node forgets its keys when it is done: those of a replica that leaves its shard are not its own.
+        /// Whether to flush the keys afterwards. A replica that leaves its shard does not own them.
         gives_keys_up: bool,
     },
     /// CLUSTER FAILOVER.
     FailOver(Force),
     /// CLUSTER FAILOVER ABORT.
     AbortFailover,
-    /// CLUSTER SAVECONFIG: what is decided is on the disk already; the copy for people is written anew.
+    /// CLUSTER SAVECONFIG. Committed state is already on disk, so this only rewrites the human-readable copy.
     Save,
 }
 
-/// How much of CLUSTER FAILOVER is done without the primary.
+/// The mode of CLUSTER FAILOVER.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Force {
-    /// The primary hands over: nothing is lost.
+    /// A switchover coordinated with the primary; no writes are lost.
     None,
-    /// As `None` while the primary answers, as `Force` when it is down: REPLICAOF NO ONE in a replication group.
+    /// Like `None` if the primary is reachable, otherwise like `Force`. Used by REPLICAOF NO ONE in a replication
+    /// group.
     IfDown,
-    /// FORCE: by the voters, or by this node alone if they cannot decide without those that are gone and nothing is lost.
+    /// FORCE: committed by the voters, or by this node alone if the remaining voters cannot form a quorum and no data
+    /// is lost.
     Force,
-    /// TAKEOVER: at once, and whatever is lost.
+    /// TAKEOVER: immediate, even if data is lost.
     Takeover,
 }

@@ -1,14 +1,15 @@
-//! The error replies for what the cluster refuses or redirects. Where Redis has the same case, the text is Redis's.
+//! Error replies for cluster redirections and rejected changes. The text matches Redis wherever Redis has the same
+//! error.
 
 use almandine_catalog::Fault;
 use almandine_cluster::refusal::Refusal;
 use almandine_cluster::view::{Down, Redirection, Target};
 
-/// What an operator is told who has nodes on several machines, and no secret.
+/// The error for a cluster that spans several hosts without a `cluster-secret`.
 pub const BUS_PROTECTED: &str = "Nodes on other machines are kept out, as nothing says who may be one: start all nodes with the \
     same cluster-secret, or say that whoever reaches the bus may be a node: --cluster-secret ''";
 
-/// The reply to a request that is not served here. A client that speaks TLS is sent to the TLS port.
+/// Returns the reply to a request that this node does not serve. TLS clients are redirected to the TLS port.
 #[cold]
 pub(crate) fn redirected<'a>(redirection: Redirection<'a>, over_tls: bool) -> Fault {
     let endpoint = |to: &'a Target| match over_tls {
@@ -32,7 +33,7 @@ pub(crate) fn redirected<'a>(redirection: Redirection<'a>, over_tls: bool) -> Fa
     }
 }
 
-/// The reply to a change of the cluster that was refused.
+/// Returns the reply to a rejected cluster change.
 #[cold]
 #[rustfmt::skip]
 #[expect(clippy::too_many_lines, reason = "a table: one line a reply")]

@@ -1,12 +1,12 @@
-//! The node's place in a cluster, as all threads see it.
+//! Cluster state shared by all threads of a node.
 //!
 //! ```text
-//!   ConfigActor ── publishes ──▶ ClusterView ──▶ shards route by it, CLUSTER commands show it
+//!   ConfigActor ── publishes ──▶ ClusterView ──▶ used for routing and by CLUSTER commands
 //!        ▲                                        │
-//!        └────────── ClusterRequest ──────────────┘   what a command wants changed; Shard::decide hears the answer
+//!        └────────── ClusterRequest ──────────────┘   a requested change; the result returns to the shard
 //! ```
 //!
-//! A view is never changed, only replaced: a batch that has begun with one ends with it.
+//! Views are immutable and replaced atomically. A batch uses one view from start to finish.
 
 pub mod bus_counters;
 pub mod change;
@@ -32,12 +32,12 @@ use self::relay::Relay;
 pub use self::state::ClusterState;
 use crate::replication::Replication;
 
-/// How the node's data stands.
+/// Values of `Cluster::completeness`.
 const UNKNOWN: u8 = 0;
 const NOT_WHOLE: u8 = 1;
 const WHOLE: u8 = 2;
 
-/// See the module.
+/// The current cluster view, this node's lease and its local observations of peers.
 #[derive(Debug)]
 pub struct Cluster {
     cluster_view: ArcSwap<ClusterView>,
@@ -45,87 +45,87 @@ pub struct Cluster {
     holds_keys: AtomicBool,
     /// How many FAILOVER commands the shard has sent to `ConfigActor`.
     switchovers_requested: AtomicU64,
-    /// Milliseconds of [`Node::uptime_ms`](crate::node::Node::uptime_ms) until which this node may act as a primary; 0 = it may
-    /// not.
+    /// Expiry of this node's primary lease on the [`Node::uptime_ms`](crate::node::Node::uptime_ms) clock, or 0 without
+    /// a lease.
     lease_ms: AtomicU64,
-    /// See [`Cluster::set_awaits_company`].
+    /// See [`Cluster::set_awaits_bootstrap`].
     awaits_company: AtomicBool,
-    /// See [`Cluster::is_whole`].
+    /// See [`Cluster::is_complete`].
     wholeness: AtomicU8,
-    /// The node was never started before: it has acknowledged nothing.
+    /// This is the node's first start, so it has never acknowledged a write.
     pub is_new: bool,
-    /// What the bus has carried and dropped.
+    /// Cluster bus traffic and drop counters.
     pub bus: Arc<BusCounters>,
     /// Pub/sub messages between nodes.
     pub relay: Arc<Relay>,
 }
 
-/// The cluster at one moment.
+/// An immutable snapshot of the cluster configuration.
 #[derive(Debug, Clone)]
 pub struct ClusterView {
     /// This node.
     pub myself: NodeId,
-    /// What all agree on.
+    /// The committed topology.
     pub topology: Arc<Topology>,
-    /// Where commands go.
+    /// The slot routing table.
     pub routing: Routing,
-    /// How clients are told where a node is.
+    /// The endpoint type reported to clients.
     pub preferred: Preferred,
-    /// Who decides.
+    /// Raft membership and status.
     pub voters: Voters,
-    /// Whether they have confirmed, since this node was started, that it knows what they have decided.
+    /// Whether a quorum has confirmed, since this node started, that its copy of the Raft log is up to date.
     pub is_current: bool,
     /// The replicas in the shard's in-sync set, without those that this primary has found to lag.
     pub in_sync: BTreeSet<NodeId>,
-    /// How many nodes of this node's shard have all that it has acknowledged, if it waits for them.
+    /// Number of nodes in this shard that have every acknowledged write, or `None` if writes do not wait for replicas.
     pub in_sync_count: Option<usize>,
 }
 
-/// What this node alone knows of the others.
+/// This node's local, unreplicated knowledge of its peers.
 #[derive(Debug, Clone, Default)]
 pub struct Heard {
-    /// Who is missing was never heard of.
+    /// Contains only the peers that this node has received information about.
     pub peers: BTreeMap<NodeId, Peer>,
-    /// The connections of the bus.
+    /// Cluster bus connections.
     pub links: Vec<Link>,
-    /// What went over them.
+    /// Cluster bus traffic.
     pub traffic: Traffic,
     /// Members of this primary's in-sync set that lag. They stay in it while it would be smaller than `min-insync` without them.
     pub lagging: BTreeSet<NodeId>,
-    /// Whether this node hears most of the voters.
+    /// Whether a majority of the voters is reachable.
     pub hears_majority: bool,
-    /// What the failure detector reports to probes and INFO.
+    /// The failure detector's status, for probes and INFO.
     pub availability: Availability,
     /// The availability zones that nodes have announced.
     pub zones: BTreeMap<NodeId, String>,
-    /// How a planned change stands that this node has a part in, in the words of Redis; empty = not known yet.
+    /// Redis's name for the state of a switchover involving this node; empty if not known yet.
     pub hand_over_state: &'static str,
-    /// FAILOVER was said to this node, the primary of a replication group, and nobody has taken its place yet.
+    /// This primary of a replication group has received FAILOVER, and no replica has been promoted yet.
     pub is_switching: bool,
     /// How many FAILOVER commands `ConfigActor` has received.
     pub switchovers_received: u64,
-    /// The last failover of each shard that was heard of.
+    /// The last known failover of each shard.
     pub successions: BTreeMap<ShardId, Succession>,
-    /// Where others answer clients of Sentinel.
+    /// The Sentinel port of each peer.
     pub sentinel_ports: BTreeMap<NodeId, u16>,
-    /// All that were heard of since this node started.
     pub failovers: Failovers,
 }
 
-/// See [`Heard::failovers`].
+/// Failovers observed since this node started.
 #[derive(Debug, Clone, Default)]
 pub struct Failovers {
-    /// The last ones, newest first, and whose they were.
+    /// Recent failovers and their shards, newest first.
     pub last: VecDeque<(ShardId, Succession)>,
-    /// How many were done since then, by the name of their cause.
+    /// Number of failovers since startup, by cause.
     pub counts: BTreeMap<&'static str, u64>,
 }
 
-/// Failovers that are remembered one by one.
+/// Maximum length of the failover history.
 const FAILOVERS_MAX: usize = 32;
 
 impl Heard {
-    /// A shard has another primary. What was done before `started_ms`, Unix time, is not counted: whoever was there then has.
+    /// Records a change of primary. Failovers before `started_ms` (Unix time) are listed but not counted, because the
+    /// processes running at that time counted them.
     pub fn note_failover(&mut self, shard: ShardId, succession: Succession, started_ms: i64) {
         self.successions.insert(shard, succession);
         self.failovers.last.push_front((shard, succession));
@@ -138,13 +138,13 @@ impl Heard {
 }
 
 impl ClusterView {
-    /// The shard of this node, unless it holds no data.
+    /// Returns this node's shard, or `None` for a witness.
     pub fn own_shard(&self) -> Option<&Shard> {
         let shard = self.topology.member(self.myself)?.shard;
         self.topology.shards().get(&shard)
     }
 
-    /// Whether this node is the primary of a replication group that copies a server outside.
+    /// Returns whether this node is the primary of a replication group that replicates from an external server.
     pub fn leads_copy(&self) -> bool {
         self.topology.leads(self.myself)
             && self
@@ -158,7 +158,7 @@ impl ClusterView {
         (primary != self.myself).then_some(primary)
     }
 
-    /// What CLUSTER commands answer from.
+    /// Returns the view from which CLUSTER commands build their replies.
     pub fn view<'a>(&'a self, heard: &'a Heard) -> View<'a> {
         View {
             topology: &self.topology,
@@ -171,7 +171,7 @@ impl ClusterView {
 }
 
 impl Cluster {
-    /// A node that knows this much, and was started before or not.
+    /// Creates the state from an initial view. `is_new` is true on the node's first start.
     pub fn new(cluster_view: ClusterView, is_new: bool) -> Self {
         Cluster {
             cluster_view: ArcSwap::from_pointee(cluster_view),
@@ -187,29 +187,30 @@ impl Cluster {
         }
     }
 
-    /// The view in force.
+    /// Returns the current view.
     pub fn cluster_view(&self) -> Arc<ClusterView> {
         self.cluster_view.load_full()
     }
 
-    /// Whether another one was published since `known` was.
+    /// Returns whether a view newer than `known` has been published.
     #[inline]
     pub fn has_changed(&self, known: &Arc<ClusterView>) -> bool {
         !Arc::ptr_eq(&self.cluster_view.load(), known)
     }
 
-    /// Puts a new view in force for every batch that begins from now on.
+    /// Publishes a view for all subsequent batches.
     pub fn publish(&self, cluster_view: ClusterView) {
         self.cluster_view.store(Arc::new(cluster_view));
     }
 
-    /// What is known of the others at this moment.
+    /// Locks and returns the local observations.
     pub fn heard(&self) -> MutexGuard<'_, Heard> {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether this node may act as a primary, at this time of [`Node::uptime_ms`](crate::node::Node::uptime_ms): it has a
-    /// lease, and is not about to throw away what it has for a copy, nor to join others without having anything.
+    /// Returns whether this node may act as primary at `now_ms` on the
+    /// [`Node::uptime_ms`](crate::node::Node::uptime_ms) clock: it holds a lease, its dataset is not known to be
+    /// incomplete, and it is not waiting to join its peers.
     #[inline]
     pub fn may_lead(&self, now_ms: u64) -> bool {
         now_ms < self.lease_ms.load(Ordering::Acquire)
@@ -217,7 +218,8 @@ impl Cluster {
             && !self.awaits_company.load(Ordering::Acquire)
     }
 
-    /// Whether the node is to meet others before it leads anybody. It must be said before the node has its first lease.
+    /// Sets whether the node must join its peers before it acts as primary. Must be called before the first lease is
+    /// granted.
     pub fn set_awaits_company(&self, awaits_company: bool) {
         self.awaits_company.store(awaits_company, Ordering::Release);
     }
@@ -233,12 +235,13 @@ impl Cluster {
             || self.switchovers_requested.load(Ordering::Relaxed) > status.switchovers_received
     }
 
-    /// It may until then; 0 = it may not.
+    /// Sets the lease expiry; 0 revokes the lease.
     pub fn set_lease(&self, until_ms: u64) {
         self.lease_ms.store(until_ms, Ordering::Release);
     }
 
-    /// Whether the node has everything that it has ever acknowledged or copied; none before it has read its files.
+    /// Returns whether the node has every write that it ever acknowledged or replicated, or `None` until loading
+    /// finishes.
     pub fn is_whole(&self) -> Option<bool> {
         match self.wholeness.load(Ordering::Acquire) {
             UNKNOWN => None,
@@ -255,7 +258,7 @@ impl Cluster {
         self.wholeness.store(wholeness, Ordering::Release);
     }
 
-    /// How much of its data the node has, or `None` while it loads its files.
+    /// Returns how much of its dataset the node has, or `None` until loading finishes.
     pub fn contents(&self, replication: &Replication) -> Option<Contents> {
         Some(match self.is_whole()? {
             true => Contents::Complete,
@@ -264,7 +267,7 @@ impl Cluster {
         })
     }
 
-    /// Whether the node has keys, as the shard has said last.
+    /// Returns whether the node has any keys, as last reported by the shard.
     pub fn holds_keys(&self) -> bool {
         self.holds_keys.load(Ordering::Relaxed)
     }
@@ -277,8 +280,8 @@ impl Cluster {
 
 #[cfg(test)]
 pub(crate) mod testing {
-    //! A cluster made by hand: nodes 1, 2 and 3 lead shards with a third of the slots each, but for the last slot, which is
-    //! nobody's; node 4 follows node 1.
+    //! A fixture cluster. Nodes 1, 2 and 3 are primaries with a third of the slots each, except that the last slot is
+    //! unassigned. Node 4 is a replica of node 1.
 
     use std::net::{IpAddr, Ipv4Addr};
 
@@ -294,7 +297,7 @@ pub(crate) mod testing {
         NodeId::new([number; 20])
     }
 
-    /// As commands write it.
+    /// Returns the node ID in hex, as commands print it.
     pub(crate) fn name(number: u8) -> String {
         node(number).to_hex()
     }
@@ -335,7 +338,7 @@ pub(crate) mod testing {
         topology
     }
 
-    /// As node `myself` sees it.
+    /// Returns the view of node `myself`.
     pub(crate) fn cluster_view(myself: u8) -> ClusterView {
         cluster_view_of(myself, topology(), State::Ok)
     }

@@ -9,7 +9,7 @@ use crate::process::buffers::{Account, Charge};
 
 /// Publishers wait while more bytes than this are queued.
 const QUEUED_MAX: usize = 16 << 20;
-/// Estimated memory of a message beside its bytes, including its entries in the queues.
+/// Estimated memory overhead per message, including its queue entries.
 const OVERHEAD: usize = 256;
 
 /// Counters shared by the shards and the pub/sub thread.
@@ -29,7 +29,7 @@ pub struct Reservation {
 }
 
 impl Relay {
-    /// The bytes that wait for the slowest node.
+    /// Returns the bytes queued for the slowest node.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes.load(Ordering::Relaxed)
     }

@@ -1,10 +1,10 @@
-//! How the slots of the node are divided among its shards at this moment, as all threads see it.
+//! The current distribution of the node's slots over its shards, shared by all threads.
 //!
 //! ```text
-//!   gathered   the first shard has all slots, and does everything alone, as the shard of a node with one
-//!   spread     each shard has a stretch of the slots, and runs what concerns keys of one of these slots alone
+//!   consolidated   the first shard owns all slots and runs every command, as in a single-shard node
+//!   distributed    each shard owns a slot range and runs the single-slot commands for that range
 //! ```
-//! See `shard/share.rs` for what is run where, and `actors/shard/sharing.rs` for how keys come from one shard to another.
+//! `shard/share.rs` decides which shard runs a command, and `actors/shard/sharing.rs` moves keys between shards.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,44 +17,43 @@ use arc_swap::{ArcSwapOption, Guard};
 use crate::stats::hot_keys::{HotKeys, Plan};
 use crate::stats::tally::Tally;
 
-/// See the module.
 #[derive(Debug)]
 pub struct Spread {
     shards: usize,
     stretches: ArcSwapOption<SlotRanges>,
-    /// What the shards have counted that are not the first, and the first has not taken over yet.
+    /// Statistics from the other shards that the first shard has not merged yet.
     tallies: Mutex<Vec<Tally>>,
-    /// What the shards beside the first hold together, as they have said last.
+    /// Sum of the last reported sizes of all shards but the first.
     held: Mutex<Holding>,
-    /// What HOTKEYS measures, and since when.
+    /// The active HOTKEYS plan and its start time.
     measured: Mutex<Option<(Plan, i64)>>,
     is_to_end: AtomicBool,
-    /// How often the slots were spread.
+    /// Number of times that the slots were distributed.
     times: AtomicU64,
 }
 
-/// Which slots each shard has.
+/// The slot range of each shard.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SlotRanges {
-    /// Where each stretch but the first begins.
+    /// First slot of each range except the first.
     begins: Vec<u16>,
 }
 
 impl SlotRanges {
-    /// Stretches that follow each other and begin there, but for the first, which begins with slot 0.
+    /// Creates contiguous ranges. The first starts at slot 0 and the rest at `starts`.
     pub fn new(begins: Vec<u16>) -> Self {
         debug_assert!(begins.is_sorted());
         SlotRanges { begins }
     }
 
-    /// The number of the shard that has a slot.
+    /// Returns the index of the shard that owns `slot`.
     #[inline]
     pub fn shard_of(&self, slot: Slot) -> usize {
         let slot = u16::from(slot);
         self.begins.partition_point(|begin| *begin <= slot)
     }
 
-    /// The slots of a shard.
+    /// Returns the slots of `shard`.
     pub fn of(&self, shard: usize) -> Range<u16> {
         let begin = |stretch: usize| self.begins.get(stretch).copied();
         let start = shard.checked_sub(1).and_then(begin).unwrap_or(0);
@@ -63,7 +62,7 @@ impl SlotRanges {
 }
 
 impl Spread {
-    /// All slots are with the first of so many shards.
+    /// Creates the state with all slots on the first shard.
     pub fn new(shards: usize) -> Self {
         Spread {
             shards,
@@ -76,94 +75,93 @@ impl Spread {
         }
     }
 
-    /// How many shards the node has.
     pub fn shards(&self) -> usize {
         self.shards
     }
 
-    /// Which shard has which slots; none = the first has all. Old already when it is read: a shard has the last word.
+    /// Returns the slot ranges, or `None` if the first shard owns all slots. The result may be stale; the shard is
+    /// authoritative.
     #[inline]
     pub fn stretches(&self) -> Guard<Option<Arc<SlotRanges>>> {
         self.stretches.load()
     }
 
-    /// From now on requests go to the shards that have their slots.
+    /// Starts routing requests by `ranges`.
     pub fn begin(&self, stretches: SlotRanges) {
         self.is_to_end.store(false, Ordering::Release);
         self.times.fetch_add(1, Ordering::Relaxed);
         self.stretches.store(Some(Arc::new(stretches)));
     }
 
-    /// From now on all requests go to the first shard.
+    /// Routes all requests to the first shard again.
     pub fn end(&self) {
         self.stretches.store(None);
     }
 
-    /// A shard has no key any more: the slots are to be divided anew.
+    /// Requests that the slots be redistributed, because a shard has become empty.
     pub fn ask_to_end(&self) {
         self.is_to_end.store(true, Ordering::Release);
     }
 
-    /// Whether [`Spread::ask_to_end`] was called since the slots were spread.
+    /// Returns whether [`SlotDistribution::request_rebalance`] was called since the last distribution.
     pub fn is_to_end(&self) -> bool {
         self.is_to_end.load(Ordering::Acquire)
     }
 
-    /// How often the slots were spread.
+    /// Returns the number of times that the slots were distributed.
     pub fn times(&self) -> u64 {
         self.times.load(Ordering::Relaxed)
     }
 
-    /// What the shards beside the first hold together.
+    /// Returns the total size of all shards but the first.
     pub fn held(&self) -> Holding {
         *self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A shard beside the first holds `now` in place of what it has said last.
+    /// Replaces the size that a shard other than the first last reported.
     pub fn hold(&self, last: Holding, now: Holding) {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         *held = *held - last + now;
     }
 
-    /// A measurement of HOTKEYS for shards that are given slots from now on; none = there is none.
+    /// Sets or clears the HOTKEYS plan for shards that receive slots later.
     pub fn measure(&self, plan: Option<(Plan, i64)>) {
         *self.measured.lock().unwrap_or_else(PoisonError::into_inner) = plan;
     }
 
-    /// See [`Spread::measure`].
+    /// Returns a tracker for the active HOTKEYS plan, if any.
     pub fn measured(&self) -> Option<HotKeys> {
         let measured = *self.measured.lock().unwrap_or_else(PoisonError::into_inner);
         measured.map(|(plan, began_ms)| HotKeys::beside(plan, began_ms))
     }
 
-    /// What a shard has counted.
+    /// Queues a shard's statistics for the first shard to merge.
     pub fn add_tally(&self, tally: Tally) {
         let tallies = self.tallies.lock();
         tallies.unwrap_or_else(PoisonError::into_inner).push(tally);
     }
 
-    /// What the shards have counted since the last call.
+    /// Takes the statistics queued since the last call.
     pub fn take_tallies(&self) -> Vec<Tally> {
         let tallies = self.tallies.lock();
         std::mem::take(&mut *tallies.unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-/// What a shard has of database 0, the only one of a node with several shards.
+/// The size of a shard's part of database 0, the only database on a multi-shard node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Holding {
-    /// Keys.
     pub keys: u64,
-    /// Those of them with a time to live.
+    /// Keys with a TTL.
     pub expires: u64,
-    /// Hashes with fields that have a time to live.
+    /// Hashes that have fields with a TTL.
     pub timed_keys: u64,
-    /// Bytes of tables.
+    /// Bytes used by hash tables.
     pub tables: u64,
 }
 
 impl Holding {
-    /// What a database holds; without keys the room for some is nothing.
+    /// Measures `db`. An empty database counts as zero even if its tables are allocated.
     pub fn of(db: &Db) -> Holding {
         if db.is_empty() {
             return Holding::default();

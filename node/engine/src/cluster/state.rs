@@ -1,4 +1,4 @@
-//! The cluster as the shard sees it: the view by which it routes, and what the running command wants changed of it.
+//! A shard's cluster state: the view used for routing, and the changes requested by the current command.
 
 use std::sync::Arc;
 
@@ -11,35 +11,34 @@ use almandine_cluster::topology::{Applied, Change, ForgetAction, Topology};
 use super::change::ClusterChange;
 use crate::cluster::{Cluster, ClusterView};
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct ClusterState {
-    /// As it was when the batch began; none = the node stands alone.
+    /// The view at the start of the batch, or `None` on a standalone node.
     cluster_view: Option<Arc<ClusterView>>,
-    /// The same where clients see slots; none = they see one server.
+    /// The view if slots are exposed to clients, or `None` if they see a single server.
     pub(crate) slots: Option<Arc<ClusterView>>,
-    /// The topology as it will be when everything is done that the command wants; none = it wants nothing.
+    /// The topology with the current command's changes applied, or `None` if it has requested none.
     draft: Option<Topology>,
     changes: Vec<ClusterChange>,
-    /// The node leads its shard, but may not act so: another one may have taken its place.
+    /// The node is its shard's primary but may not act as one, because another node may have been promoted.
     pub(crate) is_fenced: bool,
-    /// The same in a replication group, where nothing but writes is refused for it.
+    /// The equivalent of `is_fenced` in a replication group, where only writes are rejected.
     pub(crate) bars_writes: bool,
     /// See [`ClusterState::lacks_lease`].
     pub(crate) lacks_lease: bool,
-    /// Slots that were this node's and are another shard's, whose keys are here yet.
+    /// Slots that have moved to another shard and whose keys are not deleted yet.
     pub(crate) lost: SlotSet,
 }
 
 impl ClusterState {
-    /// Of a node as it is now; `shows_slots` = its clients see slots.
+    /// Creates the state from the current view. `shows_slots` is whether slots are exposed to clients.
     pub fn of(cluster: Option<&Cluster>, shows_slots: bool) -> ClusterState {
         let mut state = ClusterState::default();
         state.look(cluster, shows_slots);
         state
     }
 
-    /// Takes the view in force; returns the one before.
+    /// Loads the current view and returns the previous one.
     pub(crate) fn look(
         &mut self,
         cluster: Option<&Cluster>,
@@ -56,22 +55,22 @@ impl ClusterState {
         self.slots.is_some()
     }
 
-    /// Whether the node may not act as a primary at this moment, should it be one.
+    /// Returns whether the node lacks the lease that it would need to act as primary.
     pub fn lacks_lease(&self) -> bool {
         self.lacks_lease
     }
 
-    /// The view in force for this batch, if others could take the node's place.
+    /// Returns the view for this batch, or `None` on a standalone node.
     pub fn cluster_view(&self) -> Option<&Arc<ClusterView>> {
         self.cluster_view.as_ref()
     }
 
-    /// The same, if clients see slots.
+    /// Returns the view for this batch if slots are exposed to clients.
     pub fn slots(&self) -> Option<&Arc<ClusterView>> {
         self.slots.as_ref()
     }
 
-    /// Whether the cluster is another one than this batch believes.
+    /// Returns whether a newer view has been published.
     #[inline]
     pub(crate) fn is_outdated(&self, cluster: Option<&Cluster>) -> bool {
         match (&self.cluster_view, cluster) {
@@ -80,7 +79,7 @@ impl ClusterState {
         }
     }
 
-    /// The topology with what the running command, or transaction, has changed already.
+    /// Returns the topology including the pending changes of the current command or transaction.
     pub fn topology(&self) -> Option<&Topology> {
         let drawn = self
             .cluster_view
@@ -89,15 +88,15 @@ impl ClusterState {
         self.draft.as_ref().or(drawn)
     }
 
-    /// The running command wants this change. What it answers holds if nobody comes between; a change that is refused here
-    /// is not asked for.
+    /// Validates `change` against the draft and, if valid, queues a proposal. The result holds unless a concurrent
+    /// change commits first.
     pub fn propose(&mut self, change: Change) -> Result<Applied, Refusal> {
         let applied = self.draft_mut()?.apply(&change)?;
         self.order(Order::Change(change));
         Ok(applied)
     }
 
-    /// The running command wants a node forgotten.
+    /// Queues a proposal to forget `node`.
     pub fn forget(&mut self, by: NodeId, node: NodeId) -> Result<(), Refusal> {
         let draft = self.draft_mut()?;
         if draft.may_forget(by, node)? == ForgetAction::Due {
@@ -107,7 +106,7 @@ impl ClusterState {
         Ok(())
     }
 
-    /// The running command wants what no draft can show.
+    /// Queues a change that cannot be applied to the draft.
     pub fn want(&mut self, change: ClusterChange) {
         self.changes.push(change);
     }
@@ -118,7 +117,7 @@ impl ClusterState {
         Ok(self.draft.get_or_insert_with(drawn))
     }
 
-    /// Orders that follow each other are one request.
+    /// Queues a proposal. Consecutive proposals form one request.
     fn order(&mut self, order: Order) {
         match self.changes.last_mut() {
             Some(ClusterChange::Orders(orders)) => orders.push(order),
@@ -126,24 +125,23 @@ impl ClusterState {
         }
     }
 
-    /// Whether the command that has run has wanted nothing, not even what was refused.
+    /// Returns whether the last command requested no change, not even a rejected one.
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
         self.draft.is_none() && self.changes.is_empty()
     }
 
-    /// Whether nothing is wanted, and no keys are to go.
+    /// Returns whether there are no pending changes and no keys of lost slots to delete.
     pub(crate) fn is_quiet(&self) -> bool {
         self.is_idle() && self.lost.is_empty()
     }
 
-    /// The draft is over; these are the requests of the command that has run, in their order.
+    /// Discards the draft and returns the queued changes in order.
     pub(crate) fn take_changes(&mut self) -> Vec<ClusterChange> {
         self.draft = None;
         std::mem::take(&mut self.changes)
     }
 
-    /// What the running command wants so far.
     #[cfg(test)]
     pub(crate) fn wanted(&self) -> &[ClusterChange] {
         &self.changes

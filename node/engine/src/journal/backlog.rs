@@ -1,19 +1,19 @@
-//! The newest bytes of the stream.
+//! The replication backlog: the most recent bytes of the stream.
 
 use std::collections::VecDeque;
 
-/// Bytes that are allocated and given up together.
+/// Allocation unit in bytes.
 const CHUNK: usize = 64 << 10;
 
-/// A window on the end of the stream: as many bytes as it may hold, or more while a reader still needs them. In chunks,
-/// so that neither growing nor shrinking moves a byte.
+/// A sliding window of `capacity` bytes, or more while a reader needs them. Stored in chunks so that resizing copies
+/// nothing.
 #[derive(Debug)]
 pub struct Backlog {
     /// All but the last one are full.
     chunks: VecDeque<Vec<u8>>,
     /// The offset of the first byte of the first chunk.
     base: u64,
-    /// The offset before which nothing may be read any more.
+    /// The lowest readable offset.
     start: u64,
     end: u64,
     capacity: usize,
@@ -23,7 +23,7 @@ pub struct Backlog {
 pub(super) const NO_FLOOR: u64 = u64::MAX;
 
 impl Backlog {
-    /// An empty window at `offset` that grows to `capacity` bytes.
+    /// Creates an empty backlog at `offset` that grows to `capacity` bytes.
     pub fn new(capacity: usize, offset: u64) -> Self {
         Backlog {
             chunks: VecDeque::new(),
@@ -34,7 +34,7 @@ impl Backlog {
         }
     }
 
-    /// Appends to the stream. The oldest bytes give way, but for those from `floor` on.
+    /// Appends `bytes` and trims the oldest data, but never at or after `floor`.
     pub fn append(&mut self, bytes: &[u8], floor: u64) {
         let end = self.end + bytes.len() as u64;
         let surplus = bytes.len().saturating_sub(self.capacity);
@@ -70,7 +70,6 @@ impl Backlog {
         self.end
     }
 
-    /// How many bytes there are.
     pub fn len(&self) -> usize {
         (self.end - self.start) as usize
     }
@@ -81,12 +80,11 @@ impl Backlog {
         (self.chunks.len() * CHUNK + index).saturating_sub(self.capacity)
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.end == self.start
     }
 
-    /// Appends the bytes from `offset` on to `into`, at most `max`. False if they are not all here.
+    /// Appends up to `max` bytes from `offset` to `into`. Returns `false` if `offset` is outside the backlog.
     pub fn read(&self, offset: u64, max: usize, into: &mut Vec<u8>) -> bool {
         if offset < self.start || offset > self.end {
             return false;
@@ -103,13 +101,13 @@ impl Backlog {
         true
     }
 
-    /// May hold so many bytes from now on.
+    /// Sets the capacity and trims, but never at or after `floor`.
     pub fn resize(&mut self, capacity: usize, floor: u64) {
         self.capacity = capacity.max(1);
         self.trim(floor);
     }
 
-    /// Empties the window; the stream goes on at `offset`.
+    /// Empties the backlog and continues at `offset`.
     pub fn restart(&mut self, offset: u64) {
         *self = Backlog::new(self.capacity, offset);
     }
@@ -129,7 +127,7 @@ mod tests {
 
     use super::*;
 
-    /// What was appended, and what must still be there.
+    /// Reference model: all appended bytes and the range that must still be readable.
     struct Model {
         backlog: Backlog,
         all: Vec<u8>,

@@ -1,4 +1,4 @@
-//! What the commands of a batch have changed: effects for the journal, news for watchers and keyspace notifications.
+//! Changes made by a batch: writes for the journal, touched keys for WATCH, and keyspace notifications.
 
 use std::mem;
 
@@ -9,49 +9,47 @@ use almandine_storage::{Databases, Db, ExpiredFields, Kind};
 
 use crate::process::buffers::{Account, Charge};
 
-/// A keyspace notification that somebody may have subscribed to.
+/// A pending keyspace notification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notification {
-    /// Number of the database.
     pub db: usize,
     /// Name of the event, `set`, `lpush`, ...
     pub event: &'static str,
-    /// The key.
     pub key: Vec<u8>,
-    /// Fields of the hash that it is about, if anybody wants to know.
+    /// The affected hash fields, if subkey notifications are enabled.
     pub parts: Vec<Vec<u8>>,
 }
 
-/// Collects what one command changes; the dispatcher takes it after each command.
+/// Collects the changes of one command. The dispatcher drains it after each command.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// `notify-keyspace-events`; empty = nobody is told.
+    /// `notify-keyspace-events`; empty disables notifications.
     pub classes: Class,
     /// Whether some client watches keys; when not, `touched` stays empty.
     pub watched: bool,
     /// Number of changes of the running command.
     pub dirty: u64,
-    /// Changes since the start, as `rdb_changes_since_last_save` counts.
+    /// Changes since startup, counted as for `rdb_changes_since_last_save`.
     pub total: u64,
     /// Keys whose watchers must fail.
     pub touched: Vec<(usize, Vec<u8>)>,
-    /// In the order in which they happened.
+    /// In chronological order.
     pub notifications: Vec<Notification>,
-    /// Where those of the running command begin.
+    /// Index of the current command's first notification.
     pub own: usize,
-    /// Keys removed because their time was up, since somebody took the number.
+    /// Keys expired since this counter was last drained.
     pub expired: u64,
-    /// The same of fields of hashes and members of sets.
+    /// Hash fields and set members expired since this counter was last drained.
     pub expired_fields: u64,
     /// Commands to journal instead of the request itself, in RESP.
     pub instead: Vec<u8>,
-    /// How many they are.
+    /// Number of commands in `rewritten`.
     pub instead_count: usize,
-    /// The effects of the batch; none = nobody consumes them.
+    /// The writes of the batch, or `None` while the journal is disabled.
     pub effects: Option<Effects>,
 }
 
-/// The effects of writes as Redis's replication stream: requests in RESP, SELECT before the first of another database.
+/// Writes encoded as a Redis replication stream: RESP requests, with a SELECT whenever the database changes.
 #[derive(Debug, Default)]
 pub struct Effects {
     bytes: Vec<u8>,
@@ -63,21 +61,20 @@ pub struct Effects {
     is_awaited: bool,
 }
 
-/// Bytes of memory that wait for the next effects.
+/// Maximum capacity that a [`WriteBuffer`] retains between batches.
 const EFFECTS_KEPT: usize = 1 << 20;
-/// The same for the replacement of one command.
+/// Maximum capacity that [`Changes::rewritten`] retains between commands.
 const INSTEAD_KEPT: usize = 16 << 10;
 
 impl Changes {
-    /// A batch begins.
+    /// Sets the notification classes and the WATCH flag for a new batch.
     pub fn begin(&mut self, classes: Class, watched: bool) {
         self.classes = classes;
         self.watched = watched;
     }
 
-    /// A handler changed `key` of database `db`: counts one change, tells watchers, notifies `event`. Called once per
-    /// event of Redis, after the change. A request that changed something is journalled as it stands, unless
-    /// [`Changes::journal`] says what to write instead.
+    /// Records a change to `key`: counts it, signals watchers and queues `event`. Call it after the change, once per
+    /// event that Redis emits. The request is journalled verbatim unless [`Changes::journal`] supplies a replacement.
     #[inline]
     pub fn modified(&mut self, db: usize, key: &[u8], class: Class, event: &'static str) {
         self.dirty += 1;
@@ -85,7 +82,7 @@ impl Changes {
         self.notify(db, key, class, event);
     }
 
-    /// As [`Changes::modified`], of a command whose one event stands for several changes (members added, fields set).
+    /// Like [`Changes::modified`], for one event that covers several changes (members added, fields set).
     #[inline]
     pub fn modified_by(
         &mut self,
@@ -99,7 +96,7 @@ impl Changes {
         self.dirty += (changes as u64).saturating_sub(1);
     }
 
-    /// Tells watchers of `key`, and nobody else.
+    /// Signals the watchers of `key` without counting a change or sending a notification.
     #[inline]
     pub fn touch(&mut self, db: usize, key: &[u8]) {
         if self.watched {
@@ -120,13 +117,13 @@ impl Changes {
         }
     }
 
-    /// Whether somebody wants to know which fields an event of a hash is about.
+    /// Returns whether subkey notifications for hashes are enabled.
     #[inline]
     pub fn names_fields(&self) -> bool {
         self.classes.intersects(Class::PARTS) && self.classes.contains(Class::HASH)
     }
 
-    /// The event of a hash that was notified last is about these fields.
+    /// Attaches `fields` to the most recent hash notification.
     #[inline]
     pub fn about<'f>(&mut self, fields: impl Iterator<Item = &'f [u8]>) {
         if self.names_fields()
@@ -145,13 +142,13 @@ impl Changes {
         }
     }
 
-    /// Whether anybody reads what [`Changes::journal`] is given: if not, it need not be put together.
+    /// Returns whether the journal is enabled. If not, callers can skip building arguments for [`Changes::journal`].
     #[inline]
     pub fn is_journalled(&self) -> bool {
         self.effects.is_some()
     }
 
-    /// Whether the running command changed nothing.
+    /// Returns whether the current command changed nothing.
     #[inline]
     pub fn is_quiet(&self) -> bool {
         self.dirty == 0
@@ -160,7 +157,7 @@ impl Changes {
             && self.instead_count == 0
     }
 
-    /// The running command is over: what it changed in database `db` goes into the effects.
+    /// Finishes the current command and appends its writes for database `db` to the buffer.
     pub fn settle(&mut self, db: usize, args: Args<'_>) {
         self.own = self.notifications.len();
         let replacements = mem::take(&mut self.instead_count);
@@ -178,14 +175,13 @@ impl Changes {
         self.instead.shrink_to(INSTEAD_KEPT);
     }
 
-    /// Takes the notifications.
     pub fn take_notifications(&mut self) -> Vec<Notification> {
         self.own = 0;
         mem::take(&mut self.notifications)
     }
 
-    /// Journals and tells what the look-ups of the running command have found expired. Comes before [`Changes::settle`]:
-    /// a key is removed before the command writes it anew.
+    /// Journals and notifies the keys that the current command expired lazily. Must precede
+    /// [`Changes::finish_command`], so that the DEL comes before a write to the same key.
     #[inline]
     pub fn note_expired(&mut self, dbs: &mut Databases) {
         if dbs.may_have_expired() {
@@ -219,7 +215,7 @@ impl Changes {
         }
     }
 
-    /// The running command has made a key: told before everything else that it tells of the key.
+    /// Queues a `new` event ahead of the current command's other events for `key`.
     fn made(&mut self, db: usize, key: Vec<u8>) {
         if !self.classes.intersects(Class::NEW) {
             return;
@@ -227,7 +223,7 @@ impl Changes {
         let own = &self.notifications[self.own..];
         let first = own.iter().position(|told| told.db == db && told.key == key);
         let at = match first {
-            // Here the key where the value was comes first.
+            // Insert before the preceding `rename_from` or `move_from` event of the source key.
             Some(at) if matches!(own[at].event, "rename_to" | "move_to") => at.saturating_sub(1),
             Some(at) => at,
             None => own.len(),
@@ -247,7 +243,7 @@ impl Changes {
         self.classes.intersects(either)
     }
 
-    /// The type of a key that may be written over, for [`Changes::overwritten`]; none if nobody wants to know.
+    /// Returns the type of `key` for [`Changes::overwritten`], or `None` if those events are disabled.
     pub fn kind_before(&self, keys: &mut Db, key: &[u8]) -> Option<Kind> {
         match self.tells_overwritten() {
             true => keys.kind(key),
@@ -255,7 +251,7 @@ impl Changes {
         }
     }
 
-    /// A value of type `new` has taken the place of one of type `old`.
+    /// Queues the events for a value of type `new` replacing one of type `old`.
     pub fn overwritten(&mut self, db: usize, key: &[u8], old: Option<Kind>, new: Kind) {
         let Some(old) = old else { return };
         self.notify(db, key, Class::OVERWRITTEN, "overwritten");
@@ -264,7 +260,8 @@ impl Changes {
         }
     }
 
-    /// A value of type `new` is about to be written over whatever the key holds, and nothing was told of it yet.
+    /// Queues the overwrite events for `key`. Call it before storing a value of type `new` and before any other
+    /// notification.
     #[inline]
     pub fn overwrites(&mut self, dbs: &mut Databases, db: usize, key: &[u8], new: Kind) {
         if self.tells_overwritten() {
@@ -273,7 +270,7 @@ impl Changes {
         }
     }
 
-    /// A key was removed because its time was up or memory was short.
+    /// Records that a key was expired or evicted.
     pub fn removed(&mut self, db: usize, key: &[u8], class: Class, event: &'static str) {
         self.total += 1;
         self.touch(db, key);
@@ -306,14 +303,14 @@ impl Changes {
         }
     }
 
-    /// EXEC begins: effects up to [`Changes::end_transaction`] are one transaction.
+    /// Wraps all writes until [`Changes::end_transaction`] in MULTI/EXEC.
     pub fn begin_transaction(&mut self) {
         if let Some(effects) = &mut self.effects {
             effects.open();
         }
     }
 
-    /// EXEC is over.
+    /// Appends EXEC if the transaction wrote anything.
     pub fn end_transaction(&mut self) {
         if let Some(effects) = &mut self.effects {
             effects.close();
@@ -322,24 +319,23 @@ impl Changes {
 }
 
 impl Effects {
-    /// What was collected since [`Effects::clear`].
+    /// Returns the bytes collected since [`WriteBuffer::clear`].
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Whether nothing was.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// Whether commands have caused some of it: their replies wait until it is safe. Keys that were removed because their time was
-    /// up, or memory was short, are removed again by whoever finds them after a crash.
+    /// Returns whether the buffer holds client writes, whose replies must wait until they are durable. Expiry and
+    /// eviction do not count, because they are simply repeated after a crash.
     pub fn is_awaited(&self) -> bool {
         self.is_awaited
     }
 
-    /// Somebody else has the bytes now; memory that one large batch has taken is given back.
+    /// Empties the buffer and releases the excess capacity left by a large batch.
     pub fn clear(&mut self) {
         self.is_awaited = false;
         self.bytes.clear();
@@ -360,17 +356,17 @@ impl Effects {
         self.bytes.drain(..length);
     }
 
-    /// The next effect names its database, for a reader that has seen none before.
+    /// Forces a SELECT before the next write, for a reader that starts here.
     pub fn reselect(&mut self) {
         self.db = None;
     }
 
-    /// The database that a reader of everything up to here has selected.
+    /// Returns the database selected at the end of the stream.
     pub fn db(&self) -> Option<usize> {
         self.db
     }
 
-    /// A piece of another node's stream, as it stands.
+    /// Appends bytes from the primary's stream verbatim.
     pub fn pass_on(&mut self, bytes: &[u8]) {
         self.is_awaited = true;
         self.bytes.extend_from_slice(bytes);
@@ -391,7 +387,7 @@ impl Effects {
         self.write(command);
     }
 
-    /// Several commands are one transaction.
+    /// Appends `count` encoded commands, in MULTI/EXEC if there is more than one.
     fn append_encoded(&mut self, db: usize, commands: &[u8], count: usize) {
         let opens = count > 1 && self.transaction.is_none();
         if opens {
@@ -412,7 +408,7 @@ impl Effects {
         }
     }
 
-    /// What comes before an effect on `db`.
+    /// Writes the SELECT and MULTI, if any, that must precede a write to `db`.
     fn introduce(&mut self, db: usize) {
         if self.db != Some(db) {
             self.db = Some(db);
@@ -430,7 +426,7 @@ impl Effects {
 }
 
 impl Notification {
-    /// Publishes to the channels of the key and of the event, as `classes` wants.
+    /// Publishes to the keyspace and keyevent channels enabled in `classes`.
     pub fn publish(&self, classes: Class, deliver: &mut dyn FnMut(&[u8], &[u8])) {
         if classes.contains(Class::KEYSPACE) {
             let channel = [format!("__keyspace@{}__:", self.db).as_bytes(), &self.key].concat();
@@ -447,7 +443,7 @@ impl Notification {
         }
     }
 
-    /// Names stand behind their lengths, for they may hold any byte.
+    /// Publishes subkey notifications. Names are length-prefixed because they may contain any byte.
     fn publish_parts(&self, classes: Class, deliver: &mut dyn FnMut(&[u8], &[u8])) {
         let counted = |name: &[u8]| [name.len().to_string().as_bytes(), b":", name].concat();
         let (db, event, key) = (self.db, self.event, self.key.as_slice());

@@ -1,8 +1,8 @@
-//! How far replicas have confirmed the stream, and when nobody waits for that any more.
+//! Replica acknowledgements and the replies that wait for them.
 //!
-//! A reply waits for the offset after its batch, in the acknowledgement epoch in which the batch began. An epoch ends when the node
-//! is to lead no more, or was to have more replicas than it has: what was not confirmed by then is confirmed by nobody, whatever
-//! comes later.
+//! A reply waits for the offset after its batch, within the acknowledgement epoch in which the batch started. An epoch
+//! ends when the node stops being primary or has too few replicas. Writes still unconfirmed at that point are never
+//! confirmed, whatever arrives later.
 
 use std::sync::atomic::Ordering;
 
@@ -10,39 +10,39 @@ use almandine_catalog::params::Demand;
 
 use super::Journal;
 
-/// Nobody is waited for.
+/// Value of `confirmed` while replies do not wait for replicas.
 const NOBODY: u64 = u64::MAX;
 
-/// What a batch's replies wait for.
+/// The journal position that a batch's replies wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Awaited {
-    /// Up to here the journal must be safe.
+    /// The journal must be durable up to this offset.
     pub offset: u64,
-    /// The acknowledgement epoch in which the batch began.
+    /// The acknowledgement epoch in which the batch started.
     pub ack_epoch: u64,
 }
 
-/// What becomes of a reply that waits.
+/// The status of a held reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may leave.
+    /// The reply can be sent.
     Safe,
-    /// It must wait.
+    /// The reply must keep waiting.
     Waits,
-    /// Nobody will ever know.
+    /// The epoch has ended, so the write may or may not survive.
     Uncertain,
-    /// The disk has no room for what it has changed, and nobody knows when there will be some.
+    /// The write is not in the AOF because the disk is full.
     Unwritten,
 }
 
-/// Tells whether the dataset holds writes whose acknowledgement epoch ended before they were confirmed.
+/// Tracks whether the dataset holds writes whose acknowledgement epoch ended before they were confirmed.
 #[derive(Debug, Default)]
 pub(super) struct LastWrite {
     /// The offset after the last write.
     offset: u64,
     /// The epoch in which it was executed; `None` if that was before this process started.
     ack_epoch: Option<u64>,
-    /// How far the stream was confirmed in the epochs that have ended.
+    /// The highest offset confirmed in past epochs.
     confirmed: u64,
 }
 
@@ -75,7 +75,7 @@ impl Journal {
         last.ack_epoch != Some(self.ack_epoch()) && last.offset > last.confirmed
     }
 
-    /// How often an acknowledgement epoch has ended.
+    /// Returns the current acknowledgement epoch.
     #[inline]
     pub fn ack_epoch(&self) -> u64 {
         self.ack_epoch.load(Ordering::Acquire)
@@ -87,10 +87,10 @@ impl Journal {
         self.confirmed.load(Ordering::Acquire) != NOBODY
     }
 
-    /// What is not confirmed yet will never be.
+    /// Ends the epoch. Its unconfirmed writes will never be confirmed.
     pub fn end_ack_epoch(&self) {
         let mut inner = self.lock();
-        // In this order: whoever sees what is confirmed from here on sees that it is another acknowledgement epoch.
+        // Bump the epoch first, so that a thread that sees a later `confirmed` also sees the new epoch.
         self.ack_epoch.fetch_add(1, Ordering::AcqRel);
         let confirmed = self.confirmed.swap(0, Ordering::AcqRel);
         if confirmed != NOBODY {
@@ -98,33 +98,33 @@ impl Journal {
         }
     }
 
-    /// From now on replicas are waited for. What was appended before may have been answered already.
+    /// Makes replies wait for replicas from now on. Earlier writes may already have been acknowledged to clients.
     pub fn await_replicas(&self) {
         let inner = self.lock();
         let end = inner.backlog.end();
-        // Whoever appends after this does not see any more that nobody is waited for.
+        // Done under the lock, so that no later append can still see `NO_ACKS_REQUIRED`.
         let _ = self
             .confirmed
             .compare_exchange(NOBODY, end, Ordering::AcqRel, Ordering::Acquire);
     }
 
-    /// From now on nobody is waited for.
+    /// Stops making replies wait for replicas.
     pub fn await_nobody(&self) {
         self.confirmed.store(NOBODY, Ordering::Release);
     }
 
-    /// All that are waited for have everything up to `offset`. Whether that is news.
+    /// Records that all required replicas have reached `offset`. Returns whether the watermark advanced.
     pub fn confirm(&self, offset: u64) -> bool {
         self.confirmed.fetch_max(offset, Ordering::AcqRel) < offset
     }
 
-    /// Up to where the stream is confirmed; none = nobody is asked.
+    /// Returns the confirmed offset, or `None` if replies do not wait for replicas.
     pub fn confirmed(&self) -> Option<u64> {
         let confirmed = self.confirmed.load(Ordering::Acquire);
         (confirmed != NOBODY).then_some(confirmed)
     }
 
-    /// What becomes of a reply that waits for `awaited`.
+    /// Returns the status of a reply that waits for `awaited`.
     #[inline]
     pub fn verdict(&self, demand: Demand, awaited: Awaited) -> Verdict {
         let is_met = self.meets(demand, awaited.offset);
@@ -140,7 +140,7 @@ impl Journal {
         self.is_stuck.load(Ordering::Acquire) && self.written.load(Ordering::Acquire) < offset
     }
 
-    /// Up to where this node itself would have everything again after whatever `demand` is about.
+    /// Returns the offset up to which this node's local copy is as durable as `demand` requires.
     pub fn safe_offset(&self, demand: Demand) -> u64 {
         let offset = self.offset();
         let mark = match demand {

@@ -1,4 +1,4 @@
-//! The stream as the append-only file has it, for readers who need what the backlog has given up: no memory is held for them.
+//! Serves the stream from the AOF to readers that have fallen out of the backlog, so that they hold no memory.
 
 use std::fs::File;
 use std::io;
@@ -11,35 +11,34 @@ use almandine_storage::disk::spare;
 
 use super::{Id, Journal};
 
-/// Where an increment is, and what it holds of the stream.
+/// An incremental AOF file and its position in the stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// The file.
     pub path: PathBuf,
-    /// The offset of its first byte of the stream.
+    /// Stream offset of the first byte after the preamble.
     pub start: u64,
-    /// Bytes before that one.
+    /// Number of leading bytes that are not part of the stream.
     pub preamble: u64,
 }
 
-/// An increment, open: it can be read to its end even when a rewrite has removed it.
+/// An open incremental file. It stays readable after a rewrite unlinks it.
 #[derive(Debug)]
 struct Increment {
     place: Place,
     file: File,
 }
 
-/// The increments that follow each other without a gap up to the one that is written, oldest first.
+/// The contiguous incremental files up to the active one, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     list: Mutex<Vec<Arc<Increment>>>,
-    /// How many at the front of the list a rewrite has removed. Changed only under the list's lock.
+    /// Number of leading files that a rewrite has unlinked. Changed only under the list's lock.
     retired: AtomicUsize,
-    /// How often another stream has begun.
+    /// Number of times that the stream has restarted.
     restarts: AtomicU64,
 }
 
-/// What a reader that is far behind reads.
+/// The files that a lagging reader has yet to read.
 #[derive(Debug)]
 pub struct FileCursor {
     increments: Vec<Arc<Increment>>,
@@ -56,7 +55,7 @@ impl Increment {
         Ok(self.start() + length.saturating_sub(self.place.preamble))
     }
 
-    /// Where the byte at `offset` of the stream, which is none before the start, stands in the file.
+    /// Converts a stream offset, at or after `start`, to a file position.
     fn position(&self, offset: u64) -> u64 {
         offset - self.start() + self.place.preamble
     }
@@ -64,11 +63,11 @@ impl Increment {
 
 impl Files {
     fn list(&self) -> MutexGuard<'_, Vec<Arc<Increment>>> {
-        // Every change is one assignment.
+        // Every update is a single assignment, so poisoning is harmless.
         self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Another stream begins: nobody goes on in what there was.
+    /// Invalidates all files and cursors because the stream has restarted.
     pub(super) fn restart(&self) {
         self.restarts.fetch_add(1, Ordering::AcqRel);
         let mut list = self.list();
@@ -76,7 +75,7 @@ impl Files {
         self.retired.store(0, Ordering::Relaxed);
     }
 
-    /// Everything from `offset` on, if there is all of it.
+    /// Returns a cursor if the files cover everything from `offset` on.
     fn file_cursor(&self, offset: u64) -> Option<FileCursor> {
         let restarts = self.restarts.load(Ordering::Acquire);
         let increments = self.list().clone();
@@ -91,11 +90,11 @@ impl Files {
 }
 
 impl Journal {
-    /// The increments of the append-only file, oldest first; the last one is being written. Those before a gap do not count.
-    /// The increments that the latest rewrite removed stay open until [`Journal::close_retired_files`].
+    /// Sets the incremental AOF files, oldest first; the last is the active one. Files before a gap are ignored. Those
+    /// unlinked by the latest rewrite stay open until [`Journal::close_retired_files`].
     ///
     /// # Errors
-    /// One of them cannot be read: then none counts.
+    /// Fails if a file cannot be read, leaving the list empty.
     pub fn set_files(&self, places: Vec<Place>) -> io::Result<()> {
         let mut list = self.files.list();
         let known = std::mem::take(&mut *list);
@@ -133,13 +132,13 @@ impl Journal {
         let mut list = self.files.list();
         let count = self.files.retired.swap(0, Ordering::Relaxed);
         let retired: Vec<_> = list.drain(..count).collect();
-        // Closing a large unlinked file takes long.
+        // Closing a large unlinked file is slow, so release the lock first.
         drop(list);
         drop(retired);
     }
 
-    /// A reader that has the stream of `id` up to `offset`, where the backlog does not reach back to, may go on in the files if
-    /// they do. Returns the present id too.
+    /// Attempts a partial resync from the AOF for a reader at `offset` of stream `id`. Returns the current replication
+    /// ID and a cursor.
     pub fn resume_from_files(&self, id: Id, offset: u64) -> Option<(Id, FileCursor)> {
         let history = self.history();
         let is_ours = self.is_on() && history.allows(id, offset) && offset <= self.offset();
@@ -147,14 +146,14 @@ impl Journal {
         Some((history.id(), file_cursor))
     }
 
-    /// The backlog need not keep any more what this reader needs from `offset` on, if the files have it.
+    /// Detaches `reader` from the backlog and returns a cursor, if the files cover `offset`.
     pub fn let_go(&self, reader: u64, offset: u64) -> Option<FileCursor> {
         let file_cursor = self.files.file_cursor(offset)?;
         self.detach(reader);
         Some(file_cursor)
     }
 
-    /// The backlog keeps again what the reader needs, if it reaches back to `offset` by now.
+    /// Reattaches `reader` to the backlog if that now covers `offset`. Returns whether it did.
     pub fn catch_up(&self, reader: u64, offset: u64, file_cursor: &FileCursor) -> bool {
         let mut inner = self.lock();
         let is_here = (inner.backlog.start()..=inner.backlog.end()).contains(&offset);
@@ -167,10 +166,10 @@ impl Journal {
 }
 
 impl FileCursor {
-    /// Appends to `into` what is written from `offset` on, at most `max` bytes and at most to the end of an increment.
+    /// Appends up to `max` bytes from `offset` to `into`, stopping at the end of a file.
     ///
     /// # Errors
-    /// It is gone, or another stream has taken its place.
+    /// Fails if the data is gone or the stream has restarted.
     pub fn read(
         &mut self,
         journal: &Journal,
@@ -187,7 +186,7 @@ impl FileCursor {
             .increments
             .get(next)
             .map_or(written, |next| next.start());
-        // Those before are read.
+        // Drop the files that have been fully read.
         self.increments.drain(..next.saturating_sub(1));
         let increment = self.increments.first();
         let increment = increment.filter(|increment| increment.start() <= offset);
@@ -204,11 +203,10 @@ impl FileCursor {
         read
     }
 
-    /// Takes note of the increments that were begun since, before a rewrite removes them: from time to time while nothing is
-    /// read.
+    /// Picks up new incremental files before a rewrite unlinks them. Call it periodically while not reading.
     ///
     /// # Errors
-    /// Another stream has taken its place.
+    /// Fails if the stream has restarted.
     pub fn keep_up(&mut self, journal: &Journal) -> io::Result<()> {
         if journal.files.restarts.load(Ordering::Acquire) != self.restarts {
             return Err(io::ErrorKind::StaleNetworkFileHandle.into());
@@ -232,7 +230,7 @@ mod tests {
 
     const PREAMBLE: &[u8] = b"not of the stream";
 
-    /// A directory of its own, removed at the end.
+    /// A temporary directory, removed on drop.
     struct Directory(PathBuf);
 
     impl Directory {
@@ -256,12 +254,12 @@ mod tests {
 
     impl Drop for Directory {
         fn drop(&mut self) {
-            // It is in the directory for such files.
+            // Best effort: a leftover in the temp directory is harmless.
             let _ = std::fs::remove_dir_all(&self.0);
         }
     }
 
-    /// A stream of which the backlog holds the last 4 bytes, and the files everything from 3 on.
+    /// Creates a journal with the last 4 bytes in the backlog and everything from offset 3 in files.
     fn journal(dir: &Directory) -> Journal {
         let bounds = Bounds {
             backlog: 4,

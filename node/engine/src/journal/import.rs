@@ -1,4 +1,4 @@
-//! What an RDB file holds, taken into databases: the one way for files at the start, copies of a primary, and DEBUG RELOAD.
+//! Loads RDB contents into the databases. Used for startup, full resync and DEBUG RELOAD.
 
 use std::collections::BTreeMap;
 
@@ -8,41 +8,41 @@ use tracing::{info, warn};
 
 use crate::journal::{History, Id};
 
-/// The key count in a file is not trusted with memory: a table is sized for at most this multiple of the keys that it has.
+/// Key counts in a file are untrusted, so a table is presized to at most this multiple of the keys loaded so far.
 const RESERVE_FACTOR: usize = 64;
 
-/// A file that is being taken in, and what it has said of itself.
+/// Options and progress of an RDB load, and the file's metadata.
 #[derive(Debug, Default)]
 pub struct RdbImport {
-    /// Keys whose time was up before this moment are left out, Unix time in milliseconds; none = all are taken.
+    /// If set, keys that expired before this Unix time in milliseconds are skipped.
     pub expired_before: Option<i64>,
-    /// Whether the node continues the stream that the file names.
+    /// Whether the node continues the replication stream recorded in the file.
     pub resumes_stream: bool,
-    /// Whether keys that are there already are replaced instead of being an error.
+    /// Whether to replace existing keys instead of failing.
     pub replaces: bool,
-    /// Keys that were taken, and those that were left out.
+    /// Number of keys loaded and skipped.
     pub keys: (u64, u64),
-    /// Libraries of functions.
+    /// Source code of the function libraries.
     pub functions: Vec<Vec<u8>>,
-    /// The database that the stream has selected where it follows.
+    /// The database selected in the replication stream at the snapshot point.
     pub stream_db: usize,
-    /// The id of that stream.
+    /// Replication ID at the snapshot point.
     pub id: Option<Id>,
-    /// Where it follows.
+    /// Replication offset at the snapshot point.
     pub offset: Option<u64>,
-    /// The earlier IDs of that stream, in our own files.
+    /// Earlier replication IDs; present only in files written by Almandine.
     pub history: Option<History>,
-    /// How many keys the file announces for each database, until its table has that size.
+    /// Declared key count per database, kept until its table has reached that size.
     pub announced: BTreeMap<usize, usize>,
-    /// The sum of all announcements.
+    /// Sum of the declared key counts.
     pub announced_keys: u64,
 }
 
 impl RdbImport {
-    /// Takes a batch, with its lookups prefetched.
+    /// Loads a batch, prefetching its lookups.
     ///
     /// # Errors
-    /// The offset of the item that does not fit in, and why.
+    /// Returns the file offset of the rejected item and the reason.
     pub fn take_batch(
         &mut self,
         mut batch: Batch,
@@ -75,10 +75,10 @@ impl RdbImport {
         Ok(())
     }
 
-    /// Takes the next piece.
+    /// Loads one item.
     ///
     /// # Errors
-    /// Why it does not fit in.
+    /// Fails on a duplicate key or an out-of-range database.
     pub fn take(&mut self, item: Item<'_>, dbs: &mut Databases) -> Result<(), String> {
         match item {
             Item::Entry(entry) => return self.take_entry(entry, dbs),
@@ -103,10 +103,10 @@ impl RdbImport {
         Ok(())
     }
 
-    /// What [`RdbImport::take`] would say of the next piece, but that nothing is kept: a key that comes twice is not noticed.
+    /// Validates an item without loading it, so duplicates within the file go undetected.
     ///
     /// # Errors
-    /// Why it does not fit in.
+    /// See [`RdbImport::load_item`].
     pub fn examine(&self, item: &Item<'_>, dbs: &mut Databases) -> Result<(), String> {
         let Item::Entry(entry) = item else {
             return Ok(());
@@ -170,7 +170,7 @@ impl RdbImport {
     }
 }
 
-/// The number of the entry's database, if there are so many.
+/// Returns the entry's database index if it is below `count`.
 fn number(entry: &Entry<'_>, count: usize) -> Result<usize, String> {
     let db = usize::try_from(entry.db).ok().filter(|db| *db < count);
     db.ok_or_else(|| {

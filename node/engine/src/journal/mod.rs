@@ -1,17 +1,17 @@
-//! The journal: one order of effects for replicas, disk and acknowledgements.
+//! The journal: a single ordered stream of writes that feeds the AOF, the replicas and the reply gate.
 //!
 //! ```text
-//!   shards ──append──▶ offset ──▶ backlog     the newest bytes, for replicas
-//!                          └────▶ unwritten   what the append-only file has not taken yet; cut where an increment ends
+//!   shards ──append──▶ offset ──▶ backlog     the most recent bytes, for replicas
+//!                          └────▶ unwritten   bytes pending for the AOF, split where the file is rotated
 //!
-//!   watermarks, each at most the one before:   offset ≥ written ≥ synced
-//!   and, where replies wait for replicas too:  offset ≥ handed ≥ confirmed
+//!   AOF watermarks:                             offset ≥ written ≥ synced
+//!   replica watermarks, if replies use them:    offset ≥ sent ≥ confirmed
 //! ```
-//! Offsets count the bytes of Redis's replication stream since its beginning; offset `n` is the one after `n` bytes. A shard
-//! appends once per batch, under a lock that is held for a copy; everything slow happens elsewhere.
+//! Offsets count bytes of the Redis replication stream: offset `n` is the position after `n` bytes. A shard appends
+//! once per batch and holds the lock only for the copy; all slow work happens elsewhere.
 //!
-//! Readers (the links of replicas) pull: each names the offset that it needs next, so that the backlog keeps it, and leaves
-//! a waker to hear of more. Who is far behind reads the append-only file instead (files.rs).
+//! Readers (replica links) pull. Each registers the next offset that it needs, so that the backlog retains it, and a
+//! waker for new data. A reader that is far behind reads the AOF instead (files.rs).
 
 mod backlog;
 pub mod changes;
@@ -36,37 +36,35 @@ use readers::Readers;
 pub use self::changes::Changes;
 use crate::process::buffers::Account;
 
-/// See the module.
 #[derive(Debug)]
 pub struct Journal {
     inner: Mutex<Inner>,
-    /// A copy of the history for readers that must not wait while a large write is appended: the thread of the heartbeats.
+    /// A copy of the history for the heartbeat thread, which must not block while a large write is appended.
     published_history: Mutex<History>,
     files: files::Files,
-    /// Whether effects are collected at all: there is an append-only file, or there was a replica.
+    /// Whether writes are recorded at all: the AOF is enabled, or a replica has attached.
     is_on: AtomicBool,
-    /// Whether there is an append-only file.
     is_written: AtomicBool,
     offset: AtomicU64,
     written: AtomicU64,
     synced: AtomicU64,
-    /// Whether the disk has had no room for the append-only file for so long that nobody waits for it any more.
+    /// Whether the AOF's disk has been full for so long that replies have stopped waiting for it.
     is_stuck: AtomicBool,
-    /// What the connections of the replicas that keep up have taken; the highest number = none keeps up.
+    /// Offset written to the sockets of all caught-up replicas, or `u64::MAX` if there are none.
     handed: AtomicU64,
-    /// What all replicas have that replies wait for; the highest number = they wait for none.
+    /// Offset acknowledged by all replicas that replies wait for, or `u64::MAX` if they wait for none.
     confirmed: AtomicU64,
     /// See [`Journal::ack_epoch`].
     ack_epoch: AtomicU64,
-    /// Whether the writer has been called and has not come yet.
+    /// Whether the AOF writer has a pending wakeup.
     is_called: AtomicBool,
-    /// Rises whenever a reader begins in the middle of the stream: the next effects name their database.
+    /// Incremented when a reader starts mid-stream, so that the next write is preceded by SELECT.
     reselections: AtomicU64,
-    /// How often the ids have changed.
+    /// Number of times that the replication IDs have changed.
     term_changes: AtomicU64,
-    /// Whether a reader has left its waker since the last call of [`Journal::wake_readers`].
+    /// Whether a reader has registered a waker since the last [`Journal::wake_readers`].
     is_awaited: AtomicBool,
-    /// Whether somebody waits for the append-only file.
+    /// Whether a task is waiting for AOF progress.
     is_file_awaited: AtomicBool,
 }
 
@@ -74,32 +72,32 @@ pub struct Journal {
 struct Inner {
     backlog: Backlog,
     unwritten: Vec<u8>,
-    /// Bytes of memory that its writer has for what it took.
+    /// Capacity of the buffer held by the AOF writer.
     taken: usize,
-    /// Bytes of `unwritten` after which a new increment begins, and the database that the stream has selected there.
+    /// Position in `unwritten` where a new incremental AOF file starts, and the database selected there.
     cut: Option<(usize, usize)>,
     history: History,
     readers: Readers,
     wakers: Vec<Waker>,
-    /// Those that wait for the append-only file.
+    /// Tasks waiting for AOF progress.
     file_wakers: Vec<Waker>,
     last_write: confirming::LastWrite,
 }
 
-/// Bytes of memory that wait for what the append-only file takes next.
+/// Maximum capacity that the AOF buffer retains between writes.
 const BUFFER_KEPT: usize = 1 << 20;
 
-/// What the append-only file takes next.
+/// The next unit of work for the AOF writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Taken {
-    /// Bytes, perhaps none, up to this offset.
+    /// The buffer, which may be empty, holds the stream up to this offset.
     Bytes(u64),
-    /// A new increment begins here.
+    /// A new incremental file starts here.
     Cut(Beginning),
 }
 
 impl Journal {
-    /// An empty stream with this id.
+    /// Creates an empty journal with replication ID `id`.
     pub fn new(id: Id, bounds: Bounds) -> Self {
         Journal {
             inner: Mutex::new(Inner {
@@ -132,19 +130,19 @@ impl Journal {
         }
     }
 
-    /// Whether shards collect effects.
+    /// Returns whether shards record their writes.
     #[inline]
     pub fn is_on(&self) -> bool {
         self.is_on.load(Ordering::Acquire)
     }
 
-    /// From now on effects are collected.
+    /// Starts recording writes.
     pub fn turn_on(&self) {
         self.is_on.store(true, Ordering::Release);
     }
 
-    /// From now on no effects are collected, unless there is an append-only file. What changes meanwhile is in no stream, hence
-    /// the next one has another id.
+    /// Stops recording writes, unless the AOF is enabled or a reader is attached. Unrecorded writes leave a gap, so the
+    /// stream gets the new replication ID `id`.
     pub fn turn_off(&self, id: Id) {
         let mut inner = self.lock();
         if self.is_written.load(Ordering::Acquire) || !inner.readers.is_empty() {
@@ -157,7 +155,7 @@ impl Journal {
         inner.backlog.restart(offset);
     }
 
-    /// From now on effects are kept for the append-only file, or not any more (then what waits is given up).
+    /// Starts or stops buffering writes for the AOF. Stopping discards pending bytes.
     pub fn set_written(&self, is_written: bool) {
         let mut inner = self.lock();
         self.is_written.store(is_written, Ordering::Release);
@@ -169,8 +167,8 @@ impl Journal {
         }
     }
 
-    /// A new increment begins at the present offset, where the stream has selected `db`, and whoever keeps no append-only file
-    /// yet begins to: the caller takes a snapshot of this very moment. Returns the offset.
+    /// Starts a new incremental AOF file at the current offset, where `db` is selected, and returns that offset.
+    /// Enables the AOF if needed. The caller must snapshot the dataset at this same point.
     pub fn cut(&self, db: usize) -> u64 {
         let mut inner = self.lock();
         let offset = self.offset();
@@ -181,14 +179,14 @@ impl Journal {
         offset
     }
 
-    /// Nobody waits for what was before `offset`.
+    /// Starts the AOF watermarks at `offset`, so that no reply waits for earlier writes.
     fn begin_log(&self, offset: u64) {
         self.turn_on();
         self.written.store(offset, Ordering::Release);
         self.synced.store(offset, Ordering::Release);
     }
 
-    /// Appends the effects of a batch; returns the offset after them.
+    /// Appends the writes of a batch and returns the new end offset.
     pub fn append(&self, effects: &[u8]) -> u64 {
         let mut inner = self.lock();
         let end = inner.backlog.end() + effects.len() as u64;
@@ -202,20 +200,21 @@ impl Journal {
         offset
     }
 
-    /// Whether the writer must be called now: there is something to write, and nobody has called it since it came last.
+    /// Returns `true` if the caller must wake the AOF writer: the AOF is enabled and no wakeup was pending.
     #[inline]
     pub fn calls_writer(&self) -> bool {
         self.is_written.load(Ordering::Acquire) && !self.is_called.swap(true, Ordering::AcqRel)
     }
 
-    /// The writer has come, and will take everything that was appended before.
+    /// Clears the pending wakeup. The writer must then take everything appended so far.
     pub fn answer_call(&self) {
         self.is_called.store(false, Ordering::Release);
     }
 
-    /// Takes what the append-only file has not taken yet, up to a cut: `into` is filled, its old bytes are given up.
+    /// Replaces the contents of `into` with the bytes pending for the AOF, up to the next rotation.
     ///
-    /// Its capacity is exempt from `maxmemory` until the next call, so the caller must not shrink it: keys would take the room.
+    /// The buffer's capacity is exempt from `maxmemory` until the next call. The caller must not shrink it, or keys
+    /// would use the freed memory.
     pub fn take_unwritten(&self, into: &mut Vec<u8>) -> Taken {
         into.clear();
         let mut inner = self.lock();
@@ -244,7 +243,7 @@ impl Journal {
         taken
     }
 
-    /// Bytes that the append-only file has not got yet.
+    /// Returns the number of bytes not yet written to the AOF.
     pub fn unwritten_len(&self) -> usize {
         let (written, _) = self.watermarks();
         match self.has_log() {
@@ -253,8 +252,8 @@ impl Journal {
         }
     }
 
-    /// Bytes that the process has allocated, and how many of them are there only for the append-only file and for replicas that
-    /// lag behind. Both are read under the lock, since the disk thread frees buffers.
+    /// Returns the bytes allocated by the process, and the part held only for the AOF and lagging replicas. Both are
+    /// read under the lock, because the disk thread frees buffers.
     pub fn used_and_exempt(&self) -> (usize, usize) {
         let inner = self.lock();
         let exempt = inner.unwritten.capacity() + inner.taken + inner.backlog.surplus();
@@ -262,7 +261,7 @@ impl Journal {
         (used, exempt + charged)
     }
 
-    /// The bytes from `offset` on, at most `max`, appended to `into`. False if the backlog does not reach back so far.
+    /// Appends up to `max` bytes from `offset` to `into`. Returns `false` if `offset` is outside the backlog.
     pub fn read(&self, offset: u64, max: usize, into: &mut Vec<u8>) -> bool {
         self.lock().backlog.read(offset, max, into)
     }
@@ -273,13 +272,13 @@ impl Journal {
         self.offset.load(Ordering::Acquire)
     }
 
-    /// The first offset that the backlog still holds, and how many bytes it holds.
+    /// Returns the start offset and length of the backlog.
     pub fn backlog(&self) -> (u64, usize) {
         let inner = self.lock();
         (inner.backlog.start(), inner.backlog.len())
     }
 
-    /// The parameters have changed.
+    /// Applies new size limits.
     pub fn resize(&self, bounds: Bounds) {
         let mut inner = self.lock();
         inner.readers.limit = bounds.reader;
@@ -288,7 +287,7 @@ impl Journal {
         inner.backlog.resize(bounds.backlog, floor);
     }
 
-    /// Everything up to `offset` is with the system, or (`is_synced`) on the disk.
+    /// Records that the AOF is written up to `offset`, and also fsynced if `is_synced`.
     pub fn advance(&self, offset: u64, is_synced: bool) {
         self.written.fetch_max(offset, Ordering::AcqRel);
         if is_synced {
@@ -297,13 +296,13 @@ impl Journal {
         self.wake_for_file();
     }
 
-    /// From now on replies do not wait for what the append-only file has not taken yet, or they do again.
+    /// Sets whether replies give up waiting for AOF writes because the disk is full.
     pub fn set_stuck(&self, is_stuck: bool) {
         self.is_stuck.store(is_stuck, Ordering::Release);
     }
 
-    /// Whether the stream up to `offset` is confirmed, on the sockets of the replicas that keep up, and in the AOF (if there is
-    /// one) as `demand` requires.
+    /// Returns whether the stream up to `offset` is confirmed, sent to all caught-up replicas, and in the AOF (if
+    /// enabled) as `demand` requires.
     #[inline]
     pub fn meets(&self, demand: Demand, offset: u64) -> bool {
         let is_in = |mark: &AtomicU64| mark.load(Ordering::Acquire) >= offset;
@@ -318,27 +317,27 @@ impl Journal {
         is_in(mark) || !self.has_log()
     }
 
-    /// The first offset that a reader needs when the stream ends at `end`.
+    /// Returns the lowest offset that any reader needs when the stream ends at `end`.
     fn floor(&self, inner: &mut Inner, end: u64) -> u64 {
         let (floor, lets_go) = inner.readers.floor(end);
         if lets_go {
-            // Who waits for it is told when the file has what is appended now.
+            // Replies that waited for the evicted reader are woken once this append reaches the AOF.
             self.look_at_handed(inner);
         }
         floor
     }
 
-    /// Whether effects are kept for an append-only file.
+    /// Returns whether writes are buffered for the AOF.
     pub fn has_log(&self) -> bool {
         self.is_written.load(Ordering::Acquire)
     }
 
-    /// Whether there is an append-only file and the disk has everything up to `offset` of it.
+    /// Returns whether the AOF is enabled and fsynced up to `offset`.
     pub fn is_synced(&self, offset: u64) -> bool {
         self.is_written.load(Ordering::Acquire) && self.synced.load(Ordering::Acquire) >= offset
     }
 
-    /// How far the append-only file is written and synced.
+    /// Returns the written and fsynced offsets of the AOF.
     pub fn watermarks(&self) -> (u64, u64) {
         (
             self.written.load(Ordering::Acquire),
@@ -346,20 +345,20 @@ impl Journal {
         )
     }
 
-    /// A reader begins at the present offset: the next effects say which database they are for. Returns that offset.
+    /// Forces a SELECT before the next write, for a reader that starts here. Returns the current offset.
     pub fn reselect(&self) -> u64 {
         let _inner = self.lock();
         self.reselections.fetch_add(1, Ordering::AcqRel);
         self.offset()
     }
 
-    /// How often [`Journal::reselect`] was called.
+    /// Returns the number of times that a SELECT was forced; see [`Journal::reselect`].
     #[inline]
     pub fn reselections(&self) -> u64 {
         self.reselections.load(Ordering::Acquire)
     }
 
-    /// How often the ids have changed.
+    /// Returns the number of times that the replication IDs have changed.
     pub fn term_changes(&self) -> u64 {
         self.term_changes.load(Ordering::Acquire)
     }
@@ -370,14 +369,13 @@ impl Journal {
         self.term_changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Whose stream this is, and whose it was.
+    /// Returns the current and previous replication IDs.
     pub fn history(&self) -> History {
         let published = self.published_history.lock();
         published.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The stream goes on at `offset` under the ids of `history`; the bytes before are not known here. Readers are detached:
-    /// theirs was another stream.
+    /// Restarts the stream at `offset` under `history`, with an empty backlog. Detaches the readers of the old stream.
     pub fn restart(&self, history: History, offset: u64) {
         let mut inner = self.lock();
         inner.history = history;
@@ -393,7 +391,8 @@ impl Journal {
         }
     }
 
-    /// A new term begins at the present offset: this node decides from here on what comes next.
+    /// Starts a new term with replication ID `id` at the current offset. This node is the source of the stream from
+    /// here on.
     pub fn begin_term(&self, id: Id) {
         let mut inner = self.lock();
         let offset = inner.backlog.end();
@@ -403,7 +402,7 @@ impl Journal {
         }
     }
 
-    /// Takes over the history of a primary whose stream contains this one.
+    /// Adopts the history of a primary whose stream contains this one.
     pub fn adopt_history(&self, history: History) {
         let mut inner = self.lock();
         if inner.history != history {
@@ -412,14 +411,15 @@ impl Journal {
         }
     }
 
-    /// The stream has another id from its beginning on: no reader of it may go on.
+    /// Replaces all replication IDs with `id`, so that no replica can do a partial resync.
     pub fn rename(&self, id: Id) {
         let mut inner = self.lock();
         inner.history = History::new(id);
         self.note_term_change(&inner);
     }
 
-    /// The bytes before the present offset, found on the disk, for readers that come back.
+    /// Refills the backlog with `bytes` from disk, which end at the current offset, so that replicas can do a partial
+    /// resync.
     pub fn recall(&self, bytes: &[u8]) {
         let mut inner = self.lock();
         let offset = inner.backlog.end();
@@ -431,7 +431,7 @@ impl Journal {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Whoever panicked in here left whole bytes behind: every change is one call.
+        // Every update is a single call, so a panic cannot leave partial data behind.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

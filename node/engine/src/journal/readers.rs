@@ -1,8 +1,8 @@
-//! Who reads the stream on: links of replicas. The backlog keeps what they need, up to a limit, for memory must not grow with
-//! the slowness of others.
+//! Journal readers, which are replica links. The backlog retains the bytes that they need, up to a limit, so that a
+//! slow replica cannot grow memory without bound.
 //!
-//! A reader that asks for the next bytes has handed those before to the system, which delivers them though the process is
-//! killed. Replies wait for that with the readers that keep up, which also makes reads on replicas fresh.
+//! A reader requests more bytes only after writing the previous ones to its socket, and the kernel delivers those even
+//! if the process is killed. Replies wait for this on all caught-up readers, which also keeps reads on replicas fresh.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{Ordering, fence};
@@ -11,39 +11,37 @@ use std::task::Waker;
 use super::backlog::NO_FLOOR;
 use super::{Id, Inner, Journal};
 
-/// Why a reader cannot go on where it wants to.
+/// The reason that a reader cannot resume at its offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetUnavailable {
-    /// Its stream is not this one, or has bytes that this one does not have.
+    /// The reader's stream is a different one, or is ahead of this one.
     Stranger,
-    /// The backlog begins after the offset.
+    /// The offset is no longer in the backlog.
     Gone,
 }
 
-/// Who lacks no more keeps up.
+/// A reader within this many bytes of the end counts as caught up.
 const NEAR: u64 = 64 << 10;
 
-/// One of them.
 #[derive(Debug)]
 struct Reader {
-    /// The offset that it needs next; none = too much was needed, and it is kept no more.
+    /// The next offset to read, or `None` if the reader was evicted for lagging too far.
     needed: Option<u64>,
-    /// The end of the stream when it began to keep up, if it does. Replies to what was written before do not wait for it: some may
-    /// be about to leave, and nobody would call them again.
+    /// End of the stream when the reader caught up, or `None` while it lags. Replies to earlier writes do not wait for
+    /// it: some may be about to be sent, and nothing would wake them again.
     keeps_up_from: Option<u64>,
 }
 
-/// What the readers need.
+/// Positions of the attached readers.
 #[derive(Debug)]
 pub(super) struct Readers {
-    /// By their numbers.
+    /// By reader ID.
     all: BTreeMap<u64, Reader>,
-    /// Bytes that are kept for one of them.
+    /// Maximum bytes retained for one reader.
     pub(super) limit: u64,
 }
 
 impl Readers {
-    /// Nobody.
     pub(super) fn new(limit: u64) -> Self {
         Readers {
             all: BTreeMap::new(),
@@ -51,18 +49,16 @@ impl Readers {
         }
     }
 
-    /// Whether there is nobody.
     pub(super) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// Theirs was another stream.
     pub(super) fn clear(&mut self) {
         self.all.clear();
     }
 
-    /// The first offset that one of them needs when the stream ends at `end`; whoever needs too much is let go. Whether somebody
-    /// was.
+    /// Evicts readers more than `limit` bytes behind `end`. Returns the lowest offset still needed and whether a reader
+    /// was evicted.
     pub(super) fn floor(&mut self, end: u64) -> (u64, bool) {
         let (mut floor, mut lets_go) = (NO_FLOOR, false);
         for reader in self.all.values_mut() {
@@ -76,14 +72,14 @@ impl Readers {
         (floor, lets_go)
     }
 
-    /// Up to where those have the stream that keep up; the highest number if none does.
+    /// Returns the offset sent by all caught-up readers, or `u64::MAX` if there are none.
     pub(super) fn handed(&self) -> u64 {
         let marks = self.all.values();
         let marks = marks.filter_map(|reader| Some(reader.needed?.max(reader.keeps_up_from?)));
         marks.min().unwrap_or(u64::MAX)
     }
 
-    /// A reader needs everything from `offset` on.
+    /// Registers a reader at `offset`.
     pub(super) fn attach(&mut self, reader: u64, offset: u64) {
         let fresh = Reader {
             needed: Some(offset),
@@ -92,7 +88,7 @@ impl Readers {
         self.all.insert(reader, fresh);
     }
 
-    /// The reader, if it was not let go.
+    /// Returns the reader unless it was detached or evicted.
     fn kept(&mut self, reader: u64) -> Result<&mut Reader, OffsetUnavailable> {
         let reader = self
             .all
@@ -104,7 +100,7 @@ impl Readers {
         }
     }
 
-    /// The reader has handed on everything before `offset` of a stream that ends at `end`.
+    /// Records that the reader has sent everything before `offset`; the stream ends at `end`.
     fn go_on(&mut self, reader: u64, offset: u64, end: u64) -> Result<(), OffsetUnavailable> {
         let reader = self.kept(reader)?;
         reader.needed = Some(offset);
@@ -116,8 +112,7 @@ impl Readers {
 }
 
 impl Journal {
-    /// A reader that has the stream of `id` up to `offset` wants to go on there: from now on the backlog keeps what it needs.
-    /// Returns the present id.
+    /// Attaches a reader at `offset` of stream `id` for a partial resync. Returns the current replication ID.
     pub fn attach(&self, reader: u64, id: Id, offset: u64) -> Result<Id, OffsetUnavailable> {
         let mut inner = self.lock();
         if !self.is_on() || !inner.history.allows(id, offset) || offset > inner.backlog.end() {
@@ -130,8 +125,8 @@ impl Journal {
         Ok(inner.history.id())
     }
 
-    /// A reader begins at the present offset, where the next effects name their database. Effects are collected from now on.
-    /// Returns the present id and the offset.
+    /// Attaches a reader at the current offset, enables the journal and forces a SELECT. Returns the replication ID and
+    /// the offset.
     pub fn attach_here(&self, reader: u64) -> (Id, u64) {
         let mut inner = self.lock();
         self.turn_on();
@@ -141,7 +136,7 @@ impl Journal {
         (inner.history.id(), offset)
     }
 
-    /// The reader needs nothing any more. Replies may have waited for it.
+    /// Detaches a reader, which may unblock replies.
     pub fn detach(&self, reader: u64) {
         let mut inner = self.lock();
         inner.readers.all.remove(&reader);
@@ -151,13 +146,13 @@ impl Journal {
     /// Frees the backlog before `offset` for a reader that does not stream yet. Replies do not start to wait for it.
     ///
     /// # Errors
-    /// As of [`Journal::read_on`].
+    /// See [`Journal::read_next`].
     pub fn release_before(&self, reader: u64, offset: u64) -> Result<(), OffsetUnavailable> {
         self.lock().readers.kept(reader)?.needed = Some(offset);
         Ok(())
     }
 
-    /// The reader's socket is full: replies do not wait for it until it is near the end again.
+    /// Marks a reader whose socket is full as lagging. Replies do not wait for it until it catches up.
     pub fn falls_behind(&self, reader: u64) {
         let mut inner = self.lock();
         if let Some(reader) = inner.readers.all.get_mut(&reader) {
@@ -166,21 +161,21 @@ impl Journal {
         self.look_at_handed(&inner);
     }
 
-    /// Publishes how far the readers that keep up are. Returns whether replies may have waited for that.
+    /// Publishes the `sent` watermark. Returns whether this may unblock replies.
     pub(super) fn look_at_handed(&self, inner: &Inner) -> bool {
         let handed = inner.readers.handed();
         let before = self.handed.load(Ordering::Relaxed);
         self.handed.store(handed, Ordering::Release);
-        // Either whoever moves the other mark sees this one, or we see theirs.
+        // Ensures that a thread advancing another watermark sees this store, or that we see theirs.
         fence(Ordering::SeqCst);
         before < handed && before < inner.backlog.end()
     }
 
-    /// As [`Journal::read`], for a reader that is attached and has handed on everything before `offset`. True if replies may have
-    /// waited for that.
+    /// Like [`Journal::read`], for an attached reader that has sent everything before `offset`. Returns whether this
+    /// may unblock replies.
     ///
     /// # Errors
-    /// The reader is not attached any more: it was let go, or another stream has begun.
+    /// Fails if the reader was evicted or the stream has restarted.
     pub fn read_on(
         &self,
         reader: u64,
@@ -198,15 +193,15 @@ impl Journal {
         }
     }
 
-    /// Whether the reader is still attached.
+    /// Checks that the reader is still attached.
     ///
     /// # Errors
-    /// As of [`Journal::read_on`].
+    /// See [`Journal::read_next`].
     pub fn keeps_for(&self, reader: u64) -> Result<(), OffsetUnavailable> {
         self.lock().readers.kept(reader).map(drop)
     }
 
-    /// Whether there is something after `offset`; if not, `waker` is woken when there is.
+    /// Returns whether there is data after `offset`. If not, `waker` is woken when some arrives.
     pub fn has_more(&self, offset: u64, waker: &Waker) -> bool {
         if self.offset() > offset {
             return true;
@@ -222,7 +217,7 @@ impl Journal {
         false
     }
 
-    /// Whether `is_so` is true; if not, `waker` is woken when the append-only file has more.
+    /// Returns whether `condition` holds. If not, `waker` is woken when the AOF advances.
     pub fn is_so_or_wakes(&self, waker: &Waker, is_so: impl Fn() -> bool) -> bool {
         if is_so() {
             return true;
@@ -231,12 +226,12 @@ impl Journal {
         inner.file_wakers.push(waker.clone());
         self.is_file_awaited.store(true, Ordering::SeqCst);
         drop(inner);
-        // It may have become true before anybody could know that we wait.
+        // Check again: the condition may have become true before the waker was visible.
         fence(Ordering::SeqCst);
         is_so()
     }
 
-    /// Wakes those who wait for the append-only file, which has more now.
+    /// Wakes the tasks that wait for AOF progress.
     pub(super) fn wake_for_file(&self) {
         fence(Ordering::SeqCst);
         if self.is_file_awaited.load(Ordering::Relaxed) {
@@ -246,7 +241,7 @@ impl Journal {
         }
     }
 
-    /// Wakes the readers that wait for more. Called by whoever has appended, once for many appends.
+    /// Wakes the readers that wait for data. The appender calls this once for many appends.
     #[inline]
     pub fn wake_readers(&self) {
         if self.is_awaited.load(Ordering::Acquire) {
@@ -265,7 +260,7 @@ mod tests {
 
     use super::*;
 
-    /// 64 bytes of backlog, and up to 300 for a reader.
+    /// Creates a journal with a 64-byte backlog and a 300-byte reader limit.
     fn journal() -> Journal {
         let bounds = Bounds {
             backlog: 64,

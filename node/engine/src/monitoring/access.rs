@@ -1,5 +1,5 @@
-//! Who may ask for what. Whether a node may be used is told to everybody; figures, names and slow commands are told to those who
-//! might ask the node for them as clients.
+//! HTTP access control. Health checks are public. Metrics, names and the slow log require the same permissions as the
+//! corresponding commands.
 
 use std::net::IpAddr;
 
@@ -9,22 +9,20 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::acl::{AclSnapshot, DEFAULT_USER};
 
-/// What becomes of a request for figures.
+/// The result of authorizing a request for metrics or status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// They are told.
     Granted,
     /// The password is missing, or is wrong.
     NeedsPassword,
-    /// The request comes from another machine, and there is no password.
+    /// Protected mode: the request is from another host and no password is set.
     Protected,
 }
 
-/// What a user must be allowed to call for them.
+/// Commands that a user must be allowed to run to get access.
 const CALLS: [&[&[u8]]; 2] = [&[b"info"], &[b"slowlog", b"get"]];
 
-/// Whether a request with these `credentials` (the header Authorization) may have figures: it names a user who may have them from
-/// commands too. The name of the default user may be left out.
+/// Authorizes a request. `credentials` is the Authorization header; an empty username means the default user.
 pub fn access(
     params: &Params,
     users: &AclSnapshot,
@@ -52,7 +50,7 @@ pub fn access(
     }
 }
 
-/// Name and password of `Basic` credentials.
+/// Parses `Basic` credentials into a username and password.
 fn basic(credentials: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let at = credentials.iter().position(|byte| *byte == b' ')?;
     let (scheme, rest) = credentials.split_at(at);
@@ -64,8 +62,8 @@ fn basic(credentials: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
         .then(|| (user.to_vec(), password[1..].to_vec()))
 }
 
-/// Whether this is a name of this node, as the header Host has it. A page of others may have its own name lead here and then
-/// read what it wants, if any name were good; it cannot do so with an address, or with a name that is ours.
+/// Returns whether the Host header is an IP address or one of this node's names. This prevents DNS rebinding, in which
+/// a third-party page points its hostname at the node.
 pub fn is_our_name(host: &str, params: &Params) -> bool {
     let Some(name) = without_port(host) else {
         return false;
@@ -85,7 +83,7 @@ pub fn is_our_name(host: &str, params: &Params) -> bool {
     name == "localhost" || is_announced || params.http_hosts.iter().any(|own| fits(own, &name))
 }
 
-/// `*` is every name, `*.example.com` every one that ends so.
+/// Matches a hostname. `*` matches any name and `*.example.com` any subdomain.
 fn fits(pattern: &str, name: &str) -> bool {
     let pattern = pattern.to_ascii_lowercase();
     match pattern.strip_prefix('*') {
@@ -94,7 +92,7 @@ fn fits(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// The name or address in `name:port`, `name`, `[address]:port`; none = it is no such text.
+/// Returns the host part of `name:port`, `name` or `[address]:port`, or `None` if it is malformed.
 fn without_port(host: &str) -> Option<&str> {
     let is_port = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if let Some(rest) = host.strip_prefix('[') {

@@ -1,4 +1,4 @@
-//! Whether the node may be used for something, and the reason: for HAProxy, Kubernetes and their like.
+//! Health checks for HAProxy, Kubernetes and similar tools.
 
 use almandine_catalog::params::kind::memory;
 use almandine_cluster::failover::Impairment;
@@ -9,64 +9,59 @@ use crate::replication::{LinkState, Upstream};
 use crate::report::NodeReport;
 use crate::report::members::Members;
 
-/// What is asked.
+/// A health check endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HealthCheck {
-    /// Does it take writes?
+    /// Passes if the node accepts writes.
     Primary,
-    /// Does it follow a primary, and lack at most so many bytes?
+    /// Passes if the node is a connected replica within the lag limit.
     Replica {
-        /// None = any number.
+        /// Maximum lag in bytes, or `None` for no limit.
         lag_max: Option<u64>,
     },
-    /// Does the process serve?
+    /// Liveness: passes unless the process is stalled.
     Alive,
-    /// Can it do its part?
+    /// Readiness: passes if the node can serve in its current role.
     Ready,
 }
 
-/// The answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Answer {
-    /// Whether it is yes.
     pub ok: bool,
-    /// Why, in one line.
+    /// A one-line explanation.
     pub reason: String,
 }
 
-/// From where the node is about to go.
+/// The lifecycle phase of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// It reads its files.
     Loading,
-    /// It serves clients.
     Serving,
-    /// It is about to end.
     Ending,
 }
 
-/// The part that the node has.
+/// The node's role as seen by health checks.
 enum Part<'a> {
-    /// It leads, and may do so.
+    /// A primary that may accept writes.
     Primary,
-    /// The same, in a cluster where others have the slots.
+    /// A cluster primary that owns no slots.
     Idle,
-    /// It leads, and may not.
+    /// A primary that may not accept writes.
     Fenced {
         hears_majority: bool,
     },
-    /// It follows; `lag` in bytes, if that is known.
+    /// A replica, with its lag in bytes if known.
     Replica {
         upstream: &'a Upstream,
         lag: Option<u64>,
     },
     Witness,
-    /// A new node of a cluster that has met no other one and has no slots.
+    /// A new cluster node with no peers and no slots.
     Alone,
 }
 
 impl HealthCheck {
-    /// The one that a path and its query ask; an error = the query cannot be understood.
+    /// Parses a path and query. Returns `None` for an unknown path and an error for an invalid query.
     pub fn parse(path: &str, query: &str) -> Option<Result<HealthCheck, &'static str>> {
         Some(match path {
             "/primary" => Ok(HealthCheck::Primary),
@@ -77,7 +72,7 @@ impl HealthCheck {
         })
     }
 
-    /// What a node in this phase answers that tells this of itself.
+    /// Evaluates the check against `report`.
     pub fn answer(self, phase: Phase, report: &NodeReport) -> Answer {
         if self == HealthCheck::Alive {
             return match report.is_stuck && phase == Phase::Serving {
@@ -133,7 +128,6 @@ impl HealthCheck {
 }
 
 impl Answer {
-    /// As JSON.
     pub fn json(&self) -> String {
         serde_json::to_string(self).expect("two plain fields are JSON")
     }
@@ -153,7 +147,7 @@ fn no(reason: impl Into<String>) -> Answer {
     }
 }
 
-/// `lag=10MB` of a query; other parameters mean nothing.
+/// Parses `lag=10MB` from a query string, ignoring other parameters.
 fn lag(query: &str) -> Result<Option<u64>, &'static str> {
     let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     let Some((_, value)) = pairs.find(|(name, _)| *name == "lag") else {
@@ -171,7 +165,7 @@ fn part(report: &NodeReport) -> Part<'_> {
     let Some(members) = &report.members else {
         return match upstream {
             None => Part::Primary,
-            // What a primary has that the node is not in a cluster with, it does not say.
+            // The offset of a primary outside the cluster is unknown.
             Some(upstream) => Part::Replica {
                 upstream,
                 lag: None,
@@ -232,7 +226,7 @@ fn place(upstream: &Upstream) -> String {
     }
 }
 
-/// Where a node is, for people; begins with the colon as long as nobody has told it its address.
+/// Formats a node address for display. The host part is empty until the node has learned its IP.
 pub(super) fn address(address: &Address) -> String {
     let host = match (&address.hostname, address.ip) {
         (name, _) if !name.is_empty() => name.clone(),
@@ -260,7 +254,7 @@ mod tests {
         Node::new(Params::default(), table::index(), 1)
     }
 
-    /// Node 4 follows node 1, nodes 1 to 3 lead.
+    /// Creates a node of the fixture cluster: nodes 1 to 3 are primaries and node 4 is a replica of node 1.
     fn member(number: u8) -> Node {
         node().in_cluster(cluster_view(number), true)
     }

@@ -1,38 +1,36 @@
-//! What the page draws: commands and memory of the last minutes, one sample a second.
+//! Command rate and memory usage over the last few minutes, sampled once per second for the status page.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Samples that are kept.
+/// Number of samples retained.
 const SAMPLES: usize = 300;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct History {
-    /// When the last sample was taken, and how many commands had run.
+    /// Time and total command count of the last sample.
     last: Option<(Instant, u64)>,
     samples: VecDeque<Sample>,
 }
 
-/// One of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sample {
-    /// Commands a second since the sample before.
+    /// Commands per second since the previous sample.
     pub commands: u64,
     /// Bytes in use.
     pub memory: u64,
 }
 
 impl History {
-    /// How often a sample is to be taken.
+    /// The sampling interval.
     pub const INTERVAL: Duration = Duration::from_secs(1);
 
-    /// So many commands have run by now, and so many bytes are in use.
+    /// Records a sample from the total command count and the bytes in use.
     pub fn sample(&mut self, now: Instant, commands: u64, memory: u64) {
         let last = self.last.replace((now, commands));
         let Some((then, before)) = last else { return };
         let seconds = now.saturating_duration_since(then).as_secs_f64();
-        // CONFIG RESETSTAT begins with nothing.
+        // CONFIG RESETSTAT resets the count to zero.
         let ran = commands.checked_sub(before).unwrap_or(commands);
         if self.samples.len() == SAMPLES {
             self.samples.pop_front();
@@ -43,7 +41,7 @@ impl History {
         });
     }
 
-    /// Oldest first.
+    /// Returns the samples, oldest first.
     pub fn samples(&self) -> impl DoubleEndedIterator<Item = &Sample> + ExactSizeIterator {
         self.samples.iter()
     }

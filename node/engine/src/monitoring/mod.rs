@@ -1,14 +1,14 @@
-//! What load balancers, Prometheus and browsers are told: texts made of [reports](crate::report), and of nothing else.
+//! HTTP responses for load balancers, Prometheus and browsers, built only from [reports](crate::report).
 //!
 //! ```text
-//!   access.rs   who may ask for what: the name by which the node was called, the password
-//!   health.rs   /primary  /replica  /healthz  /readyz      may this node be used, and if not, why
-//!   metrics/    /metrics                                   in the names of redis_exporter
-//!   status.rs   /status.json                               what the page shows; history.rs  the last minutes
-//!   page.rs     /                                          the page itself: page.html, page.css, page.js
+//!   access.rs   Host header validation and authentication
+//!   health.rs   /primary  /replica  /healthz  /readyz      health checks, with a reason
+//!   metrics/    /metrics                                   compatible with redis_exporter
+//!   status.rs   /status.json                               data for the status page; history.rs holds recent samples
+//!   page.rs     /                                          the status page: page.html, page.css, page.js
 //! ```
 //!
-//! The sockets are an actor's.
+//! The HTTP actor owns the sockets.
 
 pub mod access;
 pub mod health;

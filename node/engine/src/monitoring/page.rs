@@ -1,4 +1,4 @@
-//! The page: one document without anything from elsewhere. What it shows it asks the node for, again and again.
+//! The status page: a self-contained HTML document that polls the node for its data.
 
 use std::sync::LazyLock;
 
@@ -9,14 +9,14 @@ use sha2::{Digest, Sha256};
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
 
-/// The document.
+/// The page with its CSS and JavaScript inlined.
 pub static HTML: LazyLock<String> = LazyLock::new(|| {
     let html = include_str!("page.html");
     let html = html.replace("/* page.css */", STYLE);
     html.replace("/* page.js */", SCRIPT)
 });
 
-/// What browsers may do with it: run this script and no other, ask this node and nobody else.
+/// The Content-Security-Policy: allows only the inlined script and style, and requests only to this node.
 pub static POLICY: LazyLock<String> = LazyLock::new(|| {
     let hash = |text: &str| STANDARD.encode(Sha256::digest(text));
     format!(

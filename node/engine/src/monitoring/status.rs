@@ -1,4 +1,4 @@
-//! What the page shows, as JSON. Keys, names and commands of users are text in it, whatever they hold.
+//! The JSON data of the status page. User-supplied keys, names and commands are always encoded as text.
 
 use std::time::Duration;
 
@@ -15,24 +15,24 @@ use crate::report::replication::Follower;
 use crate::report::{NodeReport, ShardReport};
 use crate::stats::commandlog::Entry;
 
-/// Failovers that the page shows.
+/// Maximum number of failovers shown.
 const FAILOVERS: usize = 8;
-/// Characters of a slow command that it shows.
+/// Maximum number of characters shown of a slow command.
 const COMMAND_MAX: usize = 240;
 
 #[derive(Serialize)]
 struct Status {
     node: Identity,
-    /// Whether it can do its part.
+    /// Result of the readiness check.
     ready: Answer,
-    /// How old `load`, `memory`, `keys` and `slow` are, milliseconds; none = they are not there yet.
+    /// Age of `load`, `memory`, `keys` and `slow`, or `None` before the first shard report.
     age_ms: Option<u64>,
     load: Option<Load>,
     memory: Option<Memory>,
     keys: Option<Keys>,
     shards: Vec<Shard>,
     witnesses: Vec<Place>,
-    /// None = the node stands alone.
+    /// `None` on a standalone node.
     failovers: Option<Vec<Failover>>,
     slow: Vec<Slow>,
     history: Curve,
@@ -43,9 +43,9 @@ struct Identity {
     version: &'static str,
     redis_version: &'static str,
     mode: &'static str,
-    /// The name of its replication group.
+    /// Name of the replication group.
     group: Option<String>,
-    /// Where clients find it; begins with the colon if only the browser knows by which name.
+    /// Client address. The host part is empty if the node does not know it; the browser fills it in.
     address: String,
     uptime_s: u64,
     time_ms: u64,
@@ -58,7 +58,7 @@ struct Load {
     blocked: u64,
     bytes_in: u64,
     bytes_out: u64,
-    /// Of the lookups since the start, those that found a key; none = there were none.
+    /// Keyspace hit ratio since startup, or `None` if there were no lookups.
     hits: Option<f64>,
     errors: u64,
 }
@@ -67,7 +67,7 @@ struct Load {
 struct Memory {
     used: u64,
     peak: u64,
-    /// None = there is no limit.
+    /// `maxmemory`, or `None` if unlimited.
     limit: Option<u64>,
     resident: u64,
     machine: u64,
@@ -80,10 +80,10 @@ struct Keys {
     evicted: u64,
 }
 
-/// A primary and those who follow it.
+/// A primary and its replicas.
 #[derive(Serialize)]
 struct Shard {
-    /// None = all keys: there is one shard.
+    /// Number of slots, or `None` outside cluster mode.
     slots: Option<u64>,
     is_own: bool,
     members: Vec<Place>,
@@ -97,9 +97,9 @@ struct Place {
     is_primary: bool,
     /// `up`, `copying`, `suspected`, `down`.
     state: &'static str,
-    /// Bytes that it lacks; none = that is not known, or it is the primary.
+    /// Replication lag in bytes; `None` if unknown or for the primary.
     lag: Option<u64>,
-    /// Whether writes wait for it.
+    /// Whether the member is in the in-sync set.
     is_awaited: bool,
 }
 
@@ -121,7 +121,7 @@ struct Slow {
     name: String,
 }
 
-/// Oldest first.
+/// Samples for the charts, oldest first.
 #[derive(Serialize)]
 struct Curve {
     step_ms: u64,
@@ -129,7 +129,7 @@ struct Curve {
     memory: Vec<u64>,
 }
 
-/// The whole text. `shard` is what the thread of the first shard has said last, and how long ago; none = nothing yet.
+/// Renders the JSON document. `shard` is the first shard's latest report and its age, if there is one yet.
 pub fn render(
     phase: Phase,
     node: &NodeReport,
@@ -207,7 +207,7 @@ fn keys(shard: &ShardReport) -> Keys {
     }
 }
 
-/// Those of the cluster, or what the node itself knows of its primary and its replicas.
+/// Returns the cluster's shards or, for a standalone node, one shard made of the node, its primary and its replicas.
 fn shards(node: &NodeReport) -> Vec<Shard> {
     match &node.members {
         Some(members) => {
@@ -352,7 +352,7 @@ fn slow(shard: &ShardReport) -> Vec<Slow> {
     shard.slow.newest.iter().map(one).collect()
 }
 
-/// The words of a request, in quotes where one could not tell them apart.
+/// Formats a command, quoting arguments that would otherwise be ambiguous.
 fn command(args: &[Vec<u8>]) -> String {
     let word = |arg: &Vec<u8>| match std::str::from_utf8(arg) {
         Ok(text) if is_plain(text) => text.to_owned(),

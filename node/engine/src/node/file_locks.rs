@@ -27,7 +27,7 @@ pub enum DataFile {
     Log,
     /// `backupdirname`.
     Backup,
-    /// The files of [`BACKUP_LOG_NAME`] in `appenddirname`.
+    /// The files of [`BACKUP_AOF_NAME`] in `appenddirname`.
     BackupLog,
 }
 
@@ -73,11 +73,11 @@ impl fmt::Display for Locked {
 impl error::Error for Locked {}
 
 impl FileLocks {
-    /// Locks the files that `params` make the node write without being asked: the snapshot if there are save points, and the
-    /// append-only file if it is on.
+    /// Locks the files that the node writes automatically: the snapshot if there are save points, and the AOF if it is
+    /// enabled.
     ///
     /// # Errors
-    /// Another process holds one of the locks. The node's locks are unchanged then.
+    /// Fails if another process holds one of the locks, leaving this node's locks unchanged.
     pub fn acquire_configured(&self, params: &Params) -> Result<(), Locked> {
         let snapshot = (!params.save.is_empty()).then_some(DataFile::Snapshot);
         let log = params.appendonly.then_some(DataFile::Log);

@@ -1,4 +1,4 @@
-//! What would take long to drop is dropped elsewhere: UNLINK, FLUSHALL.
+//! Frees large values on a background thread, for UNLINK and FLUSHALL.
 
 use std::any::Any;
 use std::fmt;
@@ -11,11 +11,11 @@ use super::orders::{Order, Orders};
 struct Parcel {
     value: Box<dyn Any + Send>,
     objects: u64,
-    /// What is to be done when it is dropped.
+    /// Called after the value is dropped.
     then: Box<dyn FnOnce() + Send>,
 }
 
-/// See the module. A thread for it is asked for with the first thing that is to be dropped.
+/// The sending side of the lazy-free queue. The thread is started on first use.
 #[derive(Debug)]
 pub struct Lazyfree {
     orders: Orders,
@@ -23,7 +23,7 @@ pub struct Lazyfree {
     counts: Arc<Counts>,
 }
 
-/// Everything that is to be dropped from now on.
+/// The receiving side of the lazy-free queue.
 pub struct Garbage {
     parcels: Receiver<Parcel>,
     counts: Arc<Counts>,
@@ -36,7 +36,6 @@ struct Counts {
 }
 
 impl Lazyfree {
-    /// Nothing is to be dropped yet; `orders` will find a thread for it.
     pub fn new(orders: Orders) -> Self {
         Lazyfree {
             orders,
@@ -45,12 +44,12 @@ impl Lazyfree {
         }
     }
 
-    /// Drops `value`, which counts as `objects` in INFO, on the thread; here and now if there can be no thread.
+    /// Drops `value` in the background, or inline if there is no thread. It counts as `objects` in INFO.
     pub fn discard(&self, value: impl Any + Send, objects: u64) {
         self.discard_then(value, objects, || ());
     }
 
-    /// The same; `then` is called after it, on the same thread.
+    /// Like [`Lazyfree::discard`], and then calls `then` on the thread that dropped the value.
     pub fn discard_then(
         &self,
         value: impl Any + Send,
@@ -77,7 +76,7 @@ impl Lazyfree {
         }
     }
 
-    /// Objects that wait to be dropped, and objects that were.
+    /// Returns the number of pending and of freed objects.
     pub fn counts(&self) -> (u64, u64) {
         (
             self.counts.pending.load(Ordering::Relaxed),
@@ -94,7 +93,7 @@ impl Lazyfree {
 }
 
 impl Garbage {
-    /// Drops what there is and what will come, as long as the node lives: to be called on a thread of its own.
+    /// Drops queued values until the node shuts down. Run it on a dedicated thread.
     pub fn drop_all(self) {
         for parcel in self.parcels {
             parcel.open(&self.counts);

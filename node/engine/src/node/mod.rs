@@ -1,4 +1,4 @@
-//! What all threads of the node share: published parameters, connections, identity. Nothing here is written per command.
+//! State shared by all threads of a node: parameters, clients and identity. Nothing here is written per command.
 
 pub mod file_locks;
 pub mod lazyfree;
@@ -35,73 +35,69 @@ use crate::process::moment::now_ms;
 use crate::replication::Replication;
 use crate::stats::traffic::Traffic;
 
-/// See the module.
 pub struct Node {
     params: ArcSwap<Params>,
-    /// The connections.
     pub clients: Clients,
-    /// Who may log in, and what that allows.
+    /// ACL users and roles.
     pub accounts: Accounts,
     /// How the process was started.
     pub origin: Origin,
-    /// Whose commands wait.
     pub pause: Arc<Pause>,
-    /// Drops what would take long to drop.
+    /// Frees large values in the background.
     pub lazyfree: Lazyfree,
-    /// The order of effects.
     pub journal: Journal,
-    /// What others are to do.
+    /// Sends effects to the actors.
     pub orders: Orders,
-    /// What is known of snapshots and of the append-only file.
+    /// Snapshot and AOF status.
     pub saving: Saving,
     /// The locks of the files that the node writes.
     pub file_locks: FileLocks,
     refusal: Refusal,
-    /// Bytes and connections.
+    /// Network and connection counters.
     pub traffic: Traffic,
-    /// What DEBUG has switched off.
+    /// Flags set by DEBUG.
     pub switches: Switches,
     snapshots: AtomicU64,
-    /// Decides every random choice of the node.
+    /// Seed for all of the node's RNGs.
     pub seed: u64,
     /// 40 random hex digits, new at every start.
     pub run_id: String,
-    /// Primary or replica.
+    /// The replication role and links.
     pub replication: Replication,
-    /// When the process began.
+    /// Start time of the process.
     pub started: Instant,
     /// Unix time of the start in milliseconds.
     pub started_ms: i64,
-    /// How the keys are kept.
+    /// Whether keys are partitioned by slot.
     layout: Layout,
     mode: Mode,
-    /// Its place among nodes that agree who leads: those of a cluster, or of a replication group. None = it stands alone.
+    /// Cluster or replication group state, or `None` on a standalone node.
     pub cluster: Option<Cluster>,
     /// How the slots are divided among its shards.
     pub spread: Spread,
     progress: Progress,
     is_ending: AtomicBool,
-    /// Whether clients are served by io_uring, else by epoll.
+    /// Whether clients are served by io_uring rather than epoll.
     pub uses_io_uring: AtomicBool,
     /// Certificates and keys.
     pub tls: Tls,
 }
 
-/// What kind of server a node is.
+/// The mode in which a node runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// One server with numbered databases.
     Standalone,
-    /// Looks standalone to clients, but the nodes of its replication group take its place when it is gone.
+    /// A member of a replication group: looks standalone to clients but fails over automatically.
     Group,
     /// A member of a cluster: slots, one database, redirections.
     Cluster,
-    /// No server of data: the Sentinel port of one.
+    /// The Sentinel port of another node; holds no data.
     Sentinel,
 }
 
 impl Mode {
-    /// As HELLO and INFO say it.
+    /// Returns the mode as reported by HELLO and INFO.
     pub fn name(self) -> &'static str {
         match self {
             Mode::Standalone | Mode::Group => "standalone",
@@ -110,32 +106,33 @@ impl Mode {
         }
     }
 
-    /// Whether clients see slots: there is one database, and requests for keys of others are redirected.
+    /// Returns whether slots are exposed to clients: there is one database, and requests for other nodes' keys are
+    /// redirected.
     #[inline]
     pub fn shows_slots(self) -> bool {
         self == Mode::Cluster
     }
 
-    /// Whether the node is of a replication group.
+    /// Returns whether the node belongs to a replication group.
     pub fn is_in_group(self) -> bool {
         self == Mode::Group
     }
 
-    /// Whether the node is primary or replica of something.
+    /// Returns whether the node has a replication role.
     pub fn has_role(self) -> bool {
         self != Mode::Sentinel
     }
 }
 
-/// Why writes are refused, if they are.
+/// The errors with which writes are currently rejected.
 #[derive(Debug, Default)]
 struct Refusal {
     is_on: AtomicBool,
-    /// By [`Cause`]; the first counts.
+    /// Indexed by [`PersistenceFailure`]; the first one that is set is reported.
     reasons: Mutex<[Option<String>; 2]>,
 }
 
-/// What may keep writes from being safe.
+/// A persistence failure that makes the node reject writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
     /// Snapshots fail.
@@ -144,31 +141,27 @@ pub enum Cause {
     Log,
 }
 
-/// What `main` knows and the node needs.
+/// Startup information and process-level hooks provided by `main`.
 pub struct Origin {
-    /// The configuration file, which CONFIG REWRITE rewrites; absolute.
+    /// Absolute path of the config file, for CONFIG REWRITE.
     pub config_file: Option<PathBuf>,
-    /// Changes what is logged.
     pub set_log_level: Box<dyn Fn(LogLevel) + Send + Sync>,
-    /// Hears where the node stands, each stage at least once.
+    /// Reports lifecycle stages to the supervisor, each at least once.
     pub tell_stage: Box<dyn Fn(Stage) + Send + Sync>,
-    /// Where the memory comes from.
     pub allocator: Allocator,
 }
 
-/// Where a node stands between its start and its end, for whoever supervises the process.
+/// The lifecycle stage reported to the process supervisor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// It reads its files.
     Loading,
-    /// It serves clients.
     Ready,
-    /// It is about to end, unless that fails or is taken back.
+    /// A shutdown has started. It may still fail or be aborted.
     Ending,
 }
 
 impl Stage {
-    /// How often a stage is told that lasts; that clients are served is told once.
+    /// Interval at which `Loading` and `ShuttingDown` are reported again. `Ready` is reported once.
     pub const REPEAT: Duration = Duration::from_secs(5);
 }
 
@@ -177,25 +170,25 @@ impl Stage {
 pub struct Allocator {
     /// Name and version, as INFO prints them.
     pub name: String,
-    /// What it tells of itself, for people; none = it tells nothing.
+    /// Returns human-readable statistics, if the allocator provides them.
     pub report: Option<fn() -> String>,
     /// Gives free memory of the calling thread back to the system.
     pub purge: fn(),
 }
 
-/// What tests switch off with DEBUG.
+/// Test hooks set by DEBUG.
 #[derive(Debug, Default)]
 pub struct Switches {
-    /// SET-ACTIVE-EXPIRE 0: keys expire only when somebody asks for them.
+    /// SET-ACTIVE-EXPIRE 0: keys expire only on access.
     pub expiry_is_off: AtomicBool,
     /// PAUSE-CRON 1: no periodic work.
     pub cron_is_off: AtomicBool,
-    /// IO-URING-DELAY: milliseconds by which threads hear later of what io_uring has done, as with some kernels.
+    /// IO-URING-DELAY: delays io_uring completions by this many milliseconds, as some kernels do.
     pub io_uring_delay_ms: AtomicU64,
 }
 
 impl Node {
-    /// A node with these parameters and nothing else yet. `seed` decides the run id.
+    /// Creates a standalone node. The run ID is derived from `seed`.
     pub fn new(params: Params, commands: &'static CommandIndex, seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let bounds = params.journal_bounds();
@@ -231,7 +224,7 @@ impl Node {
         }
     }
 
-    /// Who serves the Sentinel port of another node: a server without keys that is known by this id.
+    /// Creates the keyless node that serves another node's Sentinel port.
     pub(crate) fn of_sentinel_port(
         params: Params,
         commands: &'static CommandIndex,
@@ -245,27 +238,25 @@ impl Node {
         }
     }
 
-    /// The same node, knowing how it was started.
     #[must_use]
     pub fn with_origin(self, origin: Origin) -> Self {
         Node { origin, ..self }
     }
 
-    /// The same node with these users.
     #[must_use]
     pub fn with_users(self, users: AclSnapshot) -> Self {
         let accounts = Accounts::of(users);
         Node { accounts, ..self }
     }
 
-    /// The same node, which keeps its keys by slot, in one database.
+    /// Partitions the keys by slot, in a single database.
     #[must_use]
     pub fn by_slot(self, slot_of: SlotOf) -> Self {
         let layout = Layout::BySlot(slot_of);
         Node { layout, ..self }
     }
 
-    /// The same node as a member of a cluster, in which it was started before or not.
+    /// Makes the node a cluster member. `is_new` is true on its first start.
     #[must_use]
     pub fn in_cluster(self, cluster_view: ClusterView, is_new: bool) -> Self {
         Node {
@@ -277,7 +268,7 @@ impl Node {
         }
     }
 
-    /// The same node as one of a replication group, in which it was started before or not.
+    /// Makes the node a member of a replication group. `is_new` is true on its first start.
     #[must_use]
     pub fn in_group(self, cluster_view: ClusterView, is_new: bool) -> Self {
         Node {
@@ -287,7 +278,7 @@ impl Node {
         }
     }
 
-    /// What the keyspace is before there are keys.
+    /// Creates an empty keyspace with this node's layout.
     pub fn empty_databases(&self, seed: u64) -> Databases {
         let count = match self.layout {
             Layout::Whole => self.params.load().databases,
@@ -296,7 +287,6 @@ impl Node {
         Databases::new(count, self.layout, seed)
     }
 
-    /// What kind of server this is.
     #[inline]
     pub fn mode(&self) -> Mode {
         self.mode
@@ -310,39 +300,39 @@ impl Node {
         }
     }
 
-    /// Milliseconds since the start, by a clock that only goes forward.
+    /// Returns the milliseconds since startup, on a monotonic clock.
     pub fn uptime_ms(&self) -> u64 {
         self.uptime_ms_at(Instant::now())
     }
 
-    /// The same at a time that was looked at just now.
+    /// Returns the uptime at `now`, without reading the clock.
     #[inline]
     pub fn uptime_ms_at(&self, now: Instant) -> u64 {
         let elapsed = now.saturating_duration_since(self.started);
         u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Has what was appended to the journal written, if there is an append-only file, and sent to replicas.
+    /// Wakes the replica links and, if the AOF is enabled, its writer.
     pub fn call_writer(&self) {
         self.journal.wake_readers();
         if self.journal.calls_writer() {
-            // Where there is no writer yet, it takes everything when it comes.
+            // If the writer has not started yet, it picks up everything when it does.
             self.orders.give(Order::WriteJournal);
         }
     }
 
-    /// Whether the primary of this node's shard may wait for what this node acknowledges.
+    /// Returns whether the shard's primary may wait for this node's acknowledgements.
     pub fn is_awaited(&self) -> bool {
         let cluster = self.cluster.as_ref();
         cluster.is_some_and(|cluster| cluster.cluster_view().in_sync_count.is_some())
     }
 
-    /// Up to where the node would have everything again after what its replies are to survive.
+    /// Returns the journal offset that is locally durable at the configured level.
     pub fn safe_offset(&self) -> u64 {
         self.journal.safe_offset(self.params().durability())
     }
 
-    /// From now on writes are refused with this error, or not any more for this cause.
+    /// Sets or clears the error with which writes are rejected for `cause`.
     pub fn refuse_writes(&self, cause: Cause, reason: Option<String>) {
         let reasons = self.refusal.reasons.lock();
         let mut reasons = reasons.unwrap_or_else(PoisonError::into_inner);
@@ -351,7 +341,7 @@ impl Node {
         self.refusal.is_on.store(is_on, Ordering::Release);
     }
 
-    /// The error with which writes are refused.
+    /// Returns the error with which writes are currently rejected, if any.
     #[inline]
     pub fn write_refusal(&self) -> Option<String> {
         if !self.refusal.is_on.load(Ordering::Acquire) {
@@ -373,48 +363,46 @@ impl Node {
         self.saving.is_loading() || self.replication.is_emptied()
     }
 
-    /// A number for a snapshot that no other has.
+    /// Allocates a unique snapshot ID.
     pub fn next_snapshot(&self) -> u64 {
         self.snapshots.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// The parameters in force.
+    /// Returns the current parameters.
     #[inline]
     pub fn params(&self) -> Arc<Params> {
         self.params.load_full()
     }
 
-    /// Whether parameters were published since `known` was.
+    /// Returns whether parameters newer than `known` have been published.
     #[inline]
     pub fn params_changed(&self, known: &Arc<Params>) -> bool {
         !Arc::ptr_eq(&self.params.load(), known)
     }
 
-    /// Puts new parameters in force for every batch that begins from now on.
+    /// Publishes parameters for all subsequent batches.
     pub fn publish(&self, params: Params) {
         self.params.store(Arc::new(params));
     }
 }
 
 impl Node {
-    /// Has the node end, or not end after all; false if there is nobody yet who could.
+    /// Starts or aborts a shutdown. Returns `false` if no actor can handle the request yet.
     pub fn end(&self, order: Shutdown) -> bool {
         self.orders.give(Order::Shutdown(order))
     }
 
-    /// Whether the node is about to end.
     pub fn is_ending(&self) -> bool {
         self.is_ending.load(Ordering::Acquire)
     }
 
-    /// See [`Node::is_ending`].
     pub fn set_ending(&self, is_ending: bool) {
         self.is_ending.store(is_ending, Ordering::Release);
     }
 }
 
 impl Default for Origin {
-    /// No file, a log that nobody can change, no supervisor, and an allocator that tells nothing.
+    /// Has no config file, no-op hooks and no allocator statistics.
     fn default() -> Self {
         Origin {
             config_file: None,
@@ -430,13 +418,13 @@ impl Default for Origin {
 }
 
 impl Switches {
-    /// Whether keys expire though nobody asks for them.
+    /// Returns whether active expiry is enabled.
     pub fn allow_expiry(&self) -> bool {
         !self.expiry_is_off.load(Ordering::Relaxed) && !self.cron_is_off.load(Ordering::Relaxed)
     }
 }
 
-/// 40 random hex digits: the name of a run.
+/// Returns 40 random hex digits, as used for the run ID.
 pub fn new_id(rng: &mut Rng) -> String {
     let digits: String = (0..3).map(|_| format!("{:016x}", rng.bits())).collect();
     digits[..40].to_owned()

@@ -1,10 +1,10 @@
-//! What the engine wants done around it, as plain data: it holds no socket, no thread and no actor itself.
+//! Side effects that the engine requests, as plain data. The engine itself has no sockets, threads or actors.
 //!
 //! ```text
-//!   command, shard, journal ── Order ──▶ Orders ──▶ whoever was installed at the start (the actors)
+//!   command, shard, journal ── Effect ──▶ EffectSink ──▶ the handler installed at startup (the actors)
 //! ```
 //!
-//! Nobody waits for an order: what comes of it, if anything, is told to the [`Shard`](crate::shard::Shard) later.
+//! Effects are asynchronous: any result is delivered to the [`Shard`](crate::shard::Shard) later.
 
 use std::any::Any;
 use std::fmt;
@@ -18,75 +18,73 @@ use super::lazyfree::Garbage;
 use crate::cluster::change::ClusterChange;
 use crate::cluster::relay::Reservation;
 
-/// Something that is to be done.
+/// Work for the actors.
 #[derive(Debug)]
 pub enum Order {
-    /// The journal holds effects that the append-only file has not taken: write them.
+    /// Write pending journal bytes to the AOF.
     WriteJournal,
-    /// Take a snapshot, or change what the append-only file is.
+    /// Run a snapshot, AOF or backup operation.
     Files(FileOrder),
     /// FLUSHALL has run with save points set: replace the snapshot file.
     SaveFlushed(EmptySnapshot),
-    /// What this client has removed is free: answer it by [`Shard::end_flush`](crate::shard::Shard::end_flush).
+    /// The values flushed by this client have been freed; reply via
+    /// [`Shard::end_flush`](crate::shard::Shard::end_flush).
     AnswerFlush {
-        /// Its number.
         client: u64,
     },
-    /// Drop these values on a thread that runs no commands.
+    /// Start the lazy-free thread for this queue.
     Free(Garbage),
     /// CONFIG SET has published new values of these parameters.
     ParametersChanged(Vec<String>),
-    /// Look whether the files of certificates and keys have changed.
+    /// Reload the TLS certificates and keys if their files have changed.
     ReloadCertificates,
-    /// Have the cluster changed; answered by [`Shard::decide`](crate::shard::Shard::decide).
+    /// Propose a cluster change. The result goes to [`Shard::decide`](crate::shard::Shard::decide).
     ChangeCluster(ClusterRequest),
     /// Send these messages to the subscribers of other nodes.
     Broadcast(Vec<Publish>, Reservation),
-    /// The node follows another primary, or none: connect to it, and end the links of the role before.
+    /// The node's primary has changed, or it no longer has one: close the old links and connect to the new primary, if
+    /// any.
     RoleChanged,
-    /// A client waits for the acknowledgements of replicas: ask for them.
+    /// Request acknowledgements from the replicas for a waiting client.
     AskForAcknowledgements,
-    /// Have a replica of the replication group take this node's place, or not after all.
+    /// Start or abort a switchover in a replication group.
     Switch(Switch),
-    /// A failover waits until a replica has everything: see to it that its time comes.
+    /// FAILOVER is waiting for a replica to catch up: drive its progress and deadline.
     FailOver,
-    /// The node's view of its cluster is another one: clients of the Sentinel port hear what that means to them.
+    /// The cluster view has changed: publish the resulting events to Sentinel clients.
     LookAtGroup,
-    /// Move keys to another server; answered by [`Shard::finish_migration`](crate::shard::Shard::finish_migration).
+    /// Move keys to another server. The result goes to
+    /// [`Shard::finish_migration`](crate::shard::Shard::finish_migration).
     Migrate(Migrate),
-    /// End the node, or do not after all.
+    /// Start or abort a shutdown.
     Shutdown(Shutdown),
 }
 
-/// What the files are to do. Whoever gives it has looked whether it can be done.
+/// A persistence operation. The sender has already checked its preconditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileOrder {
     /// Take a snapshot; this client waits for it.
     Save {
-        /// Its number.
         client: u64,
     },
     /// Take a snapshot.
     SaveInBackground,
     /// FLUSHALL has run without save points: cancel the snapshot of BGSAVE.
     CancelBackgroundSave,
-    /// Write the append-only file anew.
+    /// Rewrite the AOF.
     Rewrite,
     /// Take the snapshot of a backup.
     BeginBackup,
-    /// Add to the backup what has changed since; this client waits for it.
+    /// Add the writes since its snapshot to the backup; this client waits for it.
     SealBackup {
-        /// Its number.
         client: u64,
     },
     /// Remove the files of backups; this client waits for it.
     RemoveBackup {
-        /// Its number.
         client: u64,
     },
-    /// Have the append-only file read again; this client waits for it.
+    /// Reload the dataset from the AOF; this client waits for it.
     Reload {
-        /// Its number.
         client: u64,
     },
     /// The parameters have changed.
@@ -96,7 +94,7 @@ pub enum FileOrder {
 /// The snapshot of a keyspace that FLUSHALL has just emptied.
 #[derive(Debug)]
 pub struct EmptySnapshot {
-    /// The complete RDB file: no keys, but the libraries of functions.
+    /// The complete RDB file, which has function libraries but no keys.
     pub file: Vec<u8>,
     /// The number of changes since the start, including the flush.
     pub changes: u64,
@@ -104,76 +102,74 @@ pub struct EmptySnapshot {
     pub reply_guard: Box<dyn Any + Send>,
 }
 
-/// Stop the node in order, or do not after all. Given by signals and by SHUTDOWN.
+/// A graceful shutdown request, from a signal or SHUTDOWN.
 #[derive(Debug, Clone, Copy)]
 pub enum Shutdown {
-    /// Save what is to be saved, then end.
+    /// Save if required, then exit.
     Begin(Ending),
-    /// Go on, if the end has not come.
+    /// Cancel a shutdown in progress.
     Abort,
 }
 
-/// How the node shall end.
+/// The options and originator of a shutdown.
 #[derive(Debug, Clone, Copy)]
 pub struct Ending {
-    /// What the operator requests.
     pub how: ShutdownOptions,
-    /// Who is answered if the node does not end.
+    /// The client to reply to if the shutdown fails or is aborted.
     pub client: Option<u64>,
 }
 
-/// Keys that are to be moved to another server.
+/// A MIGRATE transfer to another server.
 #[derive(Debug)]
 pub struct Migrate {
-    /// Which migration of the shard.
+    /// Identifies the migration within its shard.
     pub ticket: u64,
-    /// The other server.
+    /// The target host.
     pub host: String,
-    /// Its port, as the client has written it.
+    /// The target port, as given by the client.
     pub port: String,
-    /// How long each step may take.
+    /// Timeout for each I/O step.
     pub timeout_ms: u64,
-    /// Everything that is to be sent: AUTH, SELECT, a RESTORE for each key.
+    /// The encoded requests: AUTH, SELECT, and one RESTORE per key.
     pub requests: Vec<u8>,
-    /// Requests before the first RESTORE.
+    /// Number of requests before the first RESTORE.
     pub prelude: usize,
-    /// How many keys.
+    /// Number of keys.
     pub keys: usize,
 }
 
-/// The ticket of a request whose answer nobody waits for.
+/// The ticket of a request that needs no reply.
 pub const NOBODY: u64 = 0;
 
-/// A command wants the cluster changed.
+/// A cluster change requested by a command.
 #[derive(Debug, Clone)]
 pub struct ClusterRequest {
-    /// Comes back with the answer; the shard sees to it that no two are equal but those of [`NOBODY`].
+    /// Returned with the result. Unique within the shard, except for [`NO_TICKET`].
     pub ticket: u64,
-    /// What.
     pub change: ClusterChange,
 }
 
-/// Carries an order out, or says that nobody can yet.
+/// Dispatches an effect. Returns `false` if its actor is not running yet.
 type CarryOut = Box<dyn Fn(Order) -> bool + Send + Sync>;
 
-/// The way of orders to those who carry them out. All clones are one.
+/// Passes effects to the installed handler. Clones share the handler.
 #[derive(Clone, Default)]
 pub struct Orders(Arc<OnceLock<CarryOut>>);
 
 impl Orders {
-    /// From now on `carry_out` is given every order; it returns false where whoever should carry it out is not there yet, and
-    /// may be called on any thread. The first one that is installed stays.
+    /// Installs the handler, which may be called on any thread and returns `false` if the target actor is not running
+    /// yet. Only the first call takes effect.
     pub fn install(&self, carry_out: impl Fn(Order) -> bool + Send + Sync + 'static) {
-        // A second one in one process would be a bug of the caller.
+        // A second call would be a bug in the caller.
         let _ = self.0.set(Box::new(carry_out));
     }
 
-    /// Has something done; false = there is nobody yet who could, and the order is gone.
+    /// Dispatches `effect`. Returns `false` and drops it if nothing can handle it yet.
     pub fn give(&self, order: Order) -> bool {
         self.0.get().is_some_and(|carry_out| carry_out(order))
     }
 
-    /// Whether anybody was installed: a node without is one of a test, or a tool.
+    /// Returns whether a handler is installed. Nodes in tests and tools have none.
     pub fn are_carried_out(&self) -> bool {
         self.0.get().is_some()
     }

@@ -1,4 +1,4 @@
-//! Whether the command threads and the AOF make progress. Heartbeats and probes run on other threads and read it here.
+//! Progress tracking for the command threads and the AOF, read by heartbeats and probes on other threads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,15 +9,17 @@ use almandine_cluster::failover::Impairment;
 use super::Node;
 use crate::stats::process::ThreadClock;
 
-/// A command that keeps using the CPU is waited for until this many times `cluster-stall-timeout`.
+/// A command that keeps using the CPU is tolerated for this multiple of `cluster-stall-timeout`.
 const COMPUTING_FACTOR: u64 = 4;
-/// A thread is computing if it has used this fraction (one in so many) of a core; the machine may be overloaded.
+/// A thread counts as computing if it has used at least 1/N of a core. The bar is low because the host may be
+/// overloaded.
 const COMPUTING_SHARE: u32 = 50;
 
 /// A thread's CPU clock and its reading at the last progress; `None` while a script runs.
 type CpuMark = Option<(ThreadClock, Duration)>;
 
-/// Times of the last progress, by [`Node::uptime_ms`]. Each shard writes its own, and the first one also that of the disk.
+/// Times of the last progress, by [`Node::uptime_ms`]. Each shard updates its entry, and the first also updates
+/// `disk_ms`.
 #[derive(Debug)]
 pub(super) struct Progress {
     shards_ms: Box<[AtomicU64]>,
@@ -85,7 +87,7 @@ impl Node {
             })
     }
 
-    /// What has kept this node from serving for at least `for_ms`.
+    /// Returns the impairment that has lasted at least `for_ms`, if any.
     pub fn impairment(&self, for_ms: u64) -> Option<Impairment> {
         let now = self.uptime_ms();
         let is_old = |at: &AtomicU64| now.saturating_sub(at.load(Ordering::Relaxed)) >= for_ms;

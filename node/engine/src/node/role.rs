@@ -1,5 +1,4 @@
-//! The role changes: the node follows another one, leads, or hands its place over. REPLICAOF and FAILOVER do it, and the shard by a
-//! decision of the cluster.
+//! Role changes: promotion, demotion and switchover. Triggered by REPLICAOF, FAILOVER and cluster decisions.
 
 use almandine_catalog::params::Params;
 use almandine_cluster::machine;
@@ -18,7 +17,7 @@ use crate::others::OtherClients;
 use crate::replication::{Failover, Plan, Upstream};
 use crate::stats::Stats;
 
-/// What a primary says first that has lost its data to a copy that never came.
+/// The first write of a node that is promoted after flushing its data for a full resync that never completed.
 const FLUSHALL: &[u8] = b"*1\r\n$8\r\nFLUSHALL\r\n";
 
 /// A request to change the node's role. Raft decisions, REPLICAOF and FAILOVER all take this form.
@@ -36,7 +35,7 @@ pub enum RoleMessage {
     StandBy,
 }
 
-/// What a change of the role touches.
+/// The shard state that a role change modifies.
 pub(crate) struct RoleChange<'a> {
     pub(crate) node: &'a Node,
     pub(crate) dbs: &'a mut Databases,
@@ -57,7 +56,7 @@ impl RoleChange<'_> {
         }
     }
 
-    /// The node is a replica from now on. Clients that wait in a blocking command wait for what only a primary can give them.
+    /// Makes the node a replica of `host:port`. Unblocks blocked clients, which only a primary could serve.
     fn follow(&mut self, host: &str, port: u16) {
         if !self.node.replication.is_replica() {
             self.release_blocked();
@@ -66,7 +65,7 @@ impl RoleChange<'_> {
         self.tell(Some((host.to_owned(), port)));
     }
 
-    /// The node is a primary from now on: a new term of the stream begins.
+    /// Promotes the node and starts a new term of the replication stream.
     fn lead(&mut self) {
         if !self.node.replication.lead() {
             return;
@@ -79,7 +78,7 @@ impl RoleChange<'_> {
             false => journal.begin_term(id),
         }
         if self.node.journal.is_on() {
-            // What follows in this very batch is ours to journal already.
+            // Later writes in this same batch must already be journalled.
             let effects = self.changes.effects.get_or_insert_default();
             if was_emptied {
                 effects.pass_on(FLUSHALL);
@@ -88,7 +87,7 @@ impl RoleChange<'_> {
         self.tell(None);
     }
 
-    /// Writes wait until a replica has everything.
+    /// Pauses writes until a replica has caught up.
     pub(crate) fn begin_failover(&mut self, plan: Plan) {
         info!(?plan, "FAILOVER requested");
         self.node.replication.set_failover(Failover::Waiting(plan));
@@ -112,8 +111,8 @@ impl RoleChange<'_> {
         self.tell_group(Some(ExternalPrimary { host, port }));
     }
 
-    /// A server outside of the replication group has taken the place of its primary, or given it back: all nodes must know whose data
-    /// they copy.
+    /// Proposes setting or clearing the replication group's external primary, so that all members know the source of
+    /// their data.
     pub(crate) fn tell_group(&self, outside: Option<ExternalPrimary>) {
         let cluster = self.node.cluster.as_ref();
         let Some(cluster) = cluster.filter(|_| self.node.mode().is_in_group()) else {
@@ -134,7 +133,7 @@ impl RoleChange<'_> {
         failover
     }
 
-    /// It has come to nothing: the node leads, as before.
+    /// Aborts the failover and restores this node as primary.
     pub(crate) fn abort_failover(&mut self, reason: &str) {
         let failover = self.clear_failover();
         let state = failover.name();
@@ -145,10 +144,10 @@ impl RoleChange<'_> {
         }
     }
 
-    /// CONFIG GET and CONFIG REWRITE know of it, the files do, and the links follow.
+    /// Propagates the new role to the parameters, the AOF writer and the replication links.
     fn tell(&mut self, replicaof: Option<(String, u16)>) {
         self.node.call_writer();
-        // In a cluster it is no parameter: the cluster says it again at the next start.
+        // In a cluster the role is not a parameter: the cluster assigns it again on restart.
         if self.node.cluster.is_none() {
             self.node.publish(Params {
                 replicaof,
@@ -166,8 +165,8 @@ impl RoleChange<'_> {
             };
             waiter.stop_waiting(self.dbs);
             let mut answer = Vec::new();
-            // In a group the connection just ends, as if the primary had died: every client goes on after that, but Celery's workers
-            // end for an error.
+            // In a group, just close the connection as if the primary had died. All clients recover from that, whereas
+            // Celery workers exit on an error.
             if matches!(waiter.session.replies, Replies::On) && !self.node.mode().is_in_group() {
                 Reply::new(&mut answer, waiter.session.version).error(REASON);
             }

@@ -1,5 +1,5 @@
-//! What is known of snapshots and of the append-only file: written by the actors that make them, read by INFO, LASTSAVE and
-//! the commands that order them.
+//! Snapshot and AOF status. Written by the persistence actors; read by INFO, LASTSAVE and the commands that start a
+//! save.
 
 mod backup;
 
@@ -12,79 +12,75 @@ use almandine_catalog::params::SavePoint;
 pub use self::backup::{Backup, Stage};
 use crate::process::progress::Progress;
 
-/// How soon a snapshot that failed is tried again where there are save points.
+/// Delay before a failed snapshot is retried, if save points are configured.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// See the module.
 #[derive(Debug)]
 pub struct Saving {
     state: Mutex<State>,
-    /// Changes of keys since the start, as the shard has told last.
+    /// Keyspace changes since startup, as last reported by the shard.
     changes: AtomicU64,
     is_loading: AtomicBool,
 }
 
-/// See [`Saving::lock`].
 #[derive(Debug, Clone)]
 pub struct State {
-    /// Snapshots for their own sake.
+    /// RDB saves.
     pub snapshot: Job,
     /// Rewrites of the append-only file.
     pub rewrite: Job,
-    /// When the last snapshot was complete, Unix time in milliseconds.
+    /// Completion time of the last snapshot, in Unix milliseconds.
     pub saved_ms: i64,
-    /// Changes before it began.
+    /// The change count when the last snapshot started.
     pub saved_changes: u64,
-    /// Keys that the start has loaded from a snapshot, and those whose time was up.
+    /// Keys loaded from the snapshot at startup, and keys skipped as expired.
     pub loaded: (u64, u64),
-    /// The append-only file, if there is one.
+    /// `None` if the AOF is disabled.
     pub log: Option<LogState>,
-    /// Bytes of the files, while they are loaded.
+    /// Progress in bytes while the dataset is loading.
     pub loading: Option<Progress>,
     /// BACKUP.
     pub backup: Backup,
 }
 
-/// Something that is done in the background from time to time.
+/// Status of a recurring background job.
 #[derive(Debug, Clone, Default)]
 pub struct Job {
-    /// When the one under way began.
+    /// Start time of the current run, if any.
     pub began: Option<Instant>,
-    /// Whether another one shall begin when nothing is under way.
+    /// Whether a run starts as soon as no other job is running.
     pub is_scheduled: bool,
-    /// Whether the last one failed.
+    /// Whether the last run failed.
     pub has_failed: bool,
-    /// How long the last one took.
+    /// Duration of the last run.
     pub took: Option<Duration>,
-    /// When the last one ended.
+    /// End time of the last run.
     pub ended: Option<Instant>,
-    /// How many there were.
+    /// Total number of runs.
     pub count: u64,
-    /// How many of them have failed.
+    /// Total number of failed runs.
     pub failed: u64,
-    /// How many have failed since the last one that did not.
     pub failures: u64,
 }
 
-/// The append-only file.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LogState {
-    /// Bytes of all its files.
+    /// Total size of the AOF files in bytes.
     pub size: u64,
-    /// The same after the last rewrite, or at the start.
+    /// Size after the last rewrite, or at startup.
     pub base_size: u64,
-    /// Whether the disk had no room for the last write.
+    /// Whether the last write failed because the disk was full.
     pub is_stuck: bool,
 }
 
 impl Job {
-    /// One begins.
+    /// Records the start of a run.
     pub fn begin(&mut self) {
         self.began = Some(Instant::now());
         self.is_scheduled = false;
     }
 
-    /// The one under way has ended.
+    /// Records the end of the current run.
     pub fn end(&mut self, is_done: bool) {
         let now = Instant::now();
         let took = self.began.take().map(|began| now - began);
@@ -96,14 +92,14 @@ impl Job {
         self.failures = if is_done { 0 } else { self.failures + 1 };
     }
 
-    /// Whether one waits for something else to end.
+    /// Returns whether a run is scheduled but has not started.
     pub fn is_late(&self) -> bool {
         self.is_scheduled && self.began.is_none()
     }
 }
 
 impl Saving {
-    /// Nothing has happened yet at `now_ms`.
+    /// Creates the initial status, with `now_ms` as the last save time.
     pub fn new(now_ms: i64) -> Self {
         Saving {
             state: Mutex::new(State {
@@ -121,35 +117,34 @@ impl Saving {
         }
     }
 
-    /// What is known. Held only for a moment.
+    /// Locks the status. Hold the guard only briefly.
     pub fn lock(&self) -> MutexGuard<'_, State> {
-        // Whoever panicked in here left numbers behind, which are right by themselves.
+        // Each field is valid independently, so poisoning is harmless.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The shard has changed so many keys since the start.
+    /// Sets the number of keyspace changes since startup.
     pub fn set_changes(&self, changes: u64) {
         self.changes.store(changes, Ordering::Relaxed);
     }
 
-    /// How many keys were changed since the start, as the shard has told last.
+    /// Returns the number of keyspace changes since startup, as last reported by the shard.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }
 
-    /// Whether the node reads its files.
+    /// Returns whether the dataset is being loaded from disk.
     pub fn is_loading(&self) -> bool {
         self.is_loading.load(Ordering::Relaxed)
     }
 
-    /// See [`Saving::is_loading`].
     pub fn set_loading(&self, is_loading: bool) {
         self.is_loading.store(is_loading, Ordering::Relaxed);
         self.lock().loading = None;
     }
 
-    /// Whether so much has changed for so long that a snapshot shall be taken. One that failed is tried again soon, whatever has
-    /// changed: writes may be refused until one succeeds.
+    /// Returns whether a save point has been reached. A failed snapshot is retried regardless of changes, because
+    /// writes may be rejected until one succeeds.
     pub fn is_due(&self, points: &[SavePoint], now_ms: i64) -> bool {
         let state = self.lock();
         if state.snapshot.has_failed {
@@ -166,7 +161,7 @@ impl Saving {
 }
 
 impl State {
-    /// Whether anything is under way that would get in the way of another snapshot.
+    /// Returns whether a snapshot or AOF rewrite is running.
     pub fn is_busy(&self) -> bool {
         self.snapshot.began.is_some() || self.rewrite.began.is_some()
     }

@@ -1,4 +1,4 @@
-//! Clients that wait in a blocking command, first come, first served.
+//! Clients blocked in a command, served in FIFO order.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
@@ -18,38 +18,34 @@ pub struct Blocked {
     clients: HashMap<u64, Waiter>,
     queues: HashMap<Key, VecDeque<u64>>,
     deadlines: BTreeSet<(i64, u64)>,
-    /// When commands are to run again whatever has happened.
+    /// Times at which commands are retried even if no key has changed.
     again: BTreeSet<(i64, u64)>,
-    /// Those that wait for acknowledgements.
+    /// Clients blocked in WAIT or WAITAOF.
     acknowledgements: BTreeSet<u64>,
 }
 
-/// A command that waits, with all that is needed to run it again.
+/// A blocked command and the state needed to retry it.
 #[derive(Debug, Clone)]
 pub struct Waiting {
-    /// Its number.
     pub id: CommandId,
-    /// Its arguments.
     pub request: OwnedRequest,
     /// Bytes of the request on the wire.
     pub request_bytes: usize,
-    /// Time it has taken so far; waiting is not counted.
+    /// Execution time so far, excluding time spent blocked.
     pub took: Duration,
-    /// What it waits for.
     pub wait: Wait,
 }
 
-/// One of them.
+/// A blocked client.
 #[derive(Debug)]
 pub struct Waiter {
-    /// What waits, and for what.
     pub waiting: Waiting,
-    /// The connection as it was when it began to wait; it changes nothing while it waits.
+    /// A copy of the session, which cannot change while the client is blocked.
     pub session: Session,
 }
 
 impl Waiter {
-    /// Counts the command: it has its answer of `reply_bytes`, an error with the code word `failed` or none.
+    /// Records statistics for the finished command. `failed` is the error code if it failed.
     pub fn count(&self, stats: &mut Stats, reply_bytes: usize, failed: Option<&str>, now_ms: i64) {
         let Waiting {
             id,
@@ -72,13 +68,13 @@ impl Waiter {
         });
     }
 
-    /// Whether CLIENT UNBLOCK ends it: keys that are on their way to another server cannot be called back.
+    /// Returns whether CLIENT UNBLOCK applies. A MIGRATE in progress, for example, cannot be cancelled.
     pub fn may_give_up(&self) -> bool {
         let wait = &self.waiting.wait;
         !wait.keys.is_empty() || wait.acknowledgements.is_some()
     }
 
-    /// It waits no more: its keys need not be watched for it, and others see it so.
+    /// Unregisters the waiter from its keys and clears the client's blocked flag.
     pub fn stop_waiting(&self, dbs: &mut Databases) {
         let db = &mut dbs[self.session.db];
         for key in &self.waiting.wait.keys {
@@ -93,22 +89,19 @@ impl Waiter {
 }
 
 impl Blocked {
-    /// Whether nobody waits.
     pub fn is_empty(&self) -> bool {
         self.clients.is_empty()
     }
 
-    /// How many wait.
     pub fn count(&self) -> usize {
         self.clients.len()
     }
 
-    /// Whether this client waits.
     pub fn contains(&self, client: u64) -> bool {
         self.clients.contains_key(&client)
     }
 
-    /// A client begins to wait, last in the queue of each of its keys.
+    /// Blocks a client, at the back of the queue for each of its keys.
     pub fn add(&mut self, client: u64, waiter: Waiter) {
         for key in &waiter.waiting.wait.keys {
             self.queues
@@ -128,7 +121,7 @@ impl Blocked {
         self.clients.insert(client, waiter);
     }
 
-    /// A client waits no more.
+    /// Removes a client from all queues and timers.
     pub fn remove(&mut self, client: u64) -> Option<Waiter> {
         let waiter = self.clients.remove(&client)?;
         for key in &waiter.waiting.wait.keys {
@@ -150,7 +143,7 @@ impl Blocked {
         Some(waiter)
     }
 
-    /// Who waits for a key, longest first.
+    /// Returns the clients blocked on `key`, oldest first.
     pub fn queue(&self, db: usize, key: &[u8]) -> Vec<u64> {
         self.queues
             .get(&(db, key.to_vec()))
@@ -158,24 +151,24 @@ impl Blocked {
             .unwrap_or_default()
     }
 
-    /// Who waits for keys or for acknowledgements.
+    /// Returns the clients blocked on keys or acknowledgements.
     pub fn who_wait_for_data(&self) -> Vec<u64> {
         let clients = self.clients.iter();
         let clients = clients.filter(|(_, waiter)| waiter.may_give_up());
         clients.map(|(client, _)| *client).collect()
     }
 
-    /// Who waits for acknowledgements.
+    /// Returns the clients blocked on acknowledgements.
     pub fn who_wait_for_acknowledgements(&self) -> Vec<u64> {
         self.acknowledgements.iter().copied().collect()
     }
 
-    /// How many do.
+    /// Returns the number of clients blocked on acknowledgements.
     pub fn acknowledgement_count(&self) -> usize {
         self.acknowledgements.len()
     }
 
-    /// The keys of `db` for which somebody waits.
+    /// Returns the keys of `db` that have blocked clients.
     pub fn keys_of(&self, db: usize) -> Vec<Vec<u8>> {
         self.queues
             .keys()
@@ -184,22 +177,20 @@ impl Blocked {
             .collect()
     }
 
-    /// The one who waits.
     pub fn get(&self, client: u64) -> Option<&Waiter> {
         self.clients.get(&client)
     }
 
-    /// The one who waits.
     pub fn get_mut(&mut self, client: u64) -> Option<&mut Waiter> {
         self.clients.get_mut(&client)
     }
 
-    /// How many different keys are waited for.
+    /// Returns the number of distinct keys that have blocked clients.
     pub fn key_count(&self) -> usize {
         self.queues.len()
     }
 
-    /// How many wait no longer than a deadline.
+    /// Returns the number of clients blocked with a timeout.
     pub fn deadline_count(&self) -> usize {
         self.deadlines.len()
     }
@@ -209,7 +200,7 @@ impl Blocked {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// A client whose command has run again goes on waiting, until this time at most.
+    /// Reschedules the retry of a stream reader that is still blocked.
     pub fn wait_again_until(&mut self, client: u64, again_ms: Option<i64>) {
         let waiter = self.clients.get_mut(&client);
         let reading = waiter.and_then(|waiter| waiter.waiting.wait.reading.as_mut());
@@ -223,13 +214,13 @@ impl Blocked {
         }
     }
 
-    /// The clients whose commands are to run again, earliest first.
+    /// Returns the clients whose retry is due, earliest first.
     pub fn due_again(&self, now_ms: i64) -> Vec<u64> {
         let due = self.again.iter().take_while(|(at, _)| *at <= now_ms);
         due.map(|(_, client)| *client).collect()
     }
 
-    /// The clients whose time is up, earliest first.
+    /// Returns the clients that have timed out, earliest first.
     pub fn overdue(&self, now_ms: i64) -> Vec<u64> {
         self.deadlines
             .iter()

@@ -1,4 +1,4 @@
-//! What a command may change beside keys: what other clients are in the middle of, and what they are told.
+//! Cross-client state of a shard: what clients wait for, watch and subscribe to, and the messages queued for them.
 
 pub mod blocked;
 pub mod migrations;
@@ -24,7 +24,6 @@ use self::searches::Searches;
 pub use self::tracking::Tracking;
 pub use self::watch::Watches;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct OtherClients {
     /// WATCH.
@@ -33,18 +32,18 @@ pub struct OtherClients {
     pub tracking: Tracking,
     /// Clients in blocking commands.
     pub blocked: Blocked,
-    /// Keys on their way to other servers.
+    /// MIGRATE transfers in progress.
     pub migrations: Migrations,
-    /// Who listens to which channel.
+    /// Pub/sub subscriptions.
     pub pubsub: Rc<RefCell<Subscriptions>>,
-    /// Searches in vector sets that take long.
+    /// Suspended vector set searches.
     pub searches: Searches,
     /// Bytes for other connections.
     pub outgoing: Outgoing,
 }
 
 impl OtherClients {
-    /// Nobody is in the middle of anything, but those who listen already.
+    /// Creates empty state that shares existing subscriptions.
     pub fn listening(pubsub: Rc<RefCell<Subscriptions>>) -> Self {
         OtherClients {
             pubsub,
@@ -52,8 +51,8 @@ impl OtherClients {
         }
     }
 
-    /// Hands a message to all listeners, and says how many there are; the connection whose batch runs gets it after the reply
-    /// of its command.
+    /// Publishes a message and returns the number of receivers. The current client gets it after the reply to its
+    /// command.
     pub fn publish(&mut self, kind: Kind, channel: &[u8], message: &[u8]) -> usize {
         let outgoing = &mut self.outgoing;
         let pubsub = self.pubsub.borrow();

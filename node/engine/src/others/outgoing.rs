@@ -1,4 +1,4 @@
-//! Bytes for connections beside the one that has asked: messages, and the answers to blocked commands.
+//! Out-of-band output: push messages and replies to blocked commands.
 
 use std::sync::Arc;
 
@@ -8,57 +8,55 @@ use foldhash::HashMap;
 use super::Monitors;
 use crate::clients::{Client, Next, Payload};
 
-/// Bytes beside the replies, in order: for other connections, and for the one whose batch runs.
+/// Ordered out-of-band output for other clients and for the current one.
 #[derive(Debug, Default)]
 pub struct Outgoing {
     parcels: Vec<Parcel>,
-    /// For each client, the index of the parcel to which further messages are appended.
+    /// For each client, the index of the delivery to which further messages are appended.
     open: HashMap<u64, usize>,
-    /// Bytes allocated for the messages in `parcels`.
+    /// Bytes allocated for the messages in `deliveries`.
     memory: usize,
-    /// Whose batch runs.
+    /// The client whose batch is running.
     running: Option<u64>,
-    /// Messages for it; they follow the reply to the request that has caused them.
+    /// Messages for the current client, sent after the reply to the request that caused them.
     own: Vec<u8>,
-    /// Who sees every command.
+    /// Clients in MONITOR mode.
     pub(crate) monitors: Monitors,
     /// Messages for the subscribers of other nodes.
     broadcasts: Vec<Publish>,
 }
 
-/// What one connection is to get.
+/// Bytes to send to one client.
 #[derive(Debug)]
 pub struct Parcel {
-    /// Whom.
     pub client: Arc<Client>,
-    /// Encoded in its version.
+    /// Encoded in the client's RESP version.
     pub bytes: Payload,
-    /// What follows.
     pub next: Next,
     /// Whether the bytes can reveal the dataset, so that a durable primary holds them until that is confirmed.
     pub reveals_data: bool,
 }
 
 impl Outgoing {
-    /// From now on the batch of `client` runs, or none.
+    /// Sets the client whose batch is running.
     pub(crate) fn begin(&mut self, client: Option<u64>) {
         debug_assert!(self.own.is_empty(), "messages are lost");
         self.running = client;
     }
 
-    /// Whose batch runs.
+    /// Returns the client whose batch is running.
     #[inline]
     pub fn running(&self) -> Option<u64> {
         self.running
     }
 
-    /// Where messages for the connection whose batch runs are written.
+    /// Returns the message buffer of the current client.
     #[inline]
     pub fn own(&mut self) -> &mut Vec<u8> {
         &mut self.own
     }
 
-    /// A message.
+    /// Queues a message for `client`.
     pub fn push(&mut self, client: &Arc<Client>, bytes: &[u8]) {
         if self.running == Some(client.id) {
             self.own.extend_from_slice(bytes);
@@ -75,7 +73,7 @@ impl Outgoing {
         self.begin_parcel(client, Payload::Own(bytes.to_vec()));
     }
 
-    /// A message that other clients get too.
+    /// Queues a message whose payload may be shared with other clients.
     pub(crate) fn share(&mut self, client: &Arc<Client>, message: &Payload) {
         match message {
             Payload::Shared(_) if self.running != Some(client.id) => {
@@ -96,7 +94,7 @@ impl Outgoing {
         });
     }
 
-    /// The answer to a blocked command.
+    /// Queues the reply to a blocked command.
     pub fn unblock(&mut self, client: &Arc<Client>, bytes: Vec<u8>, reveals_data: bool) {
         self.open.remove(&client.id);
         self.parcels.push(Parcel {
@@ -107,7 +105,7 @@ impl Outgoing {
         });
     }
 
-    /// The answer to a blocked command, and the end of the connection.
+    /// Queues the reply to a blocked command and closes the connection after it.
     pub fn send_off(&mut self, client: &Arc<Client>, bytes: Vec<u8>) {
         self.open.remove(&client.id);
         self.parcels.push(Parcel {
@@ -118,7 +116,7 @@ impl Outgoing {
         });
     }
 
-    /// Takes what is to be sent.
+    /// Takes all queued deliveries.
     #[inline]
     pub fn take(&mut self) -> Vec<Parcel> {
         self.memory = 0;
@@ -149,7 +147,6 @@ impl Outgoing {
         std::mem::take(&mut self.broadcasts)
     }
 
-    /// Whether there is nothing to send.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.parcels.is_empty()

@@ -1,4 +1,4 @@
-//! Who listens to which channel. Pure: a message goes out through a closure.
+//! Pub/sub subscriptions. Does no I/O: messages are delivered through a closure.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,11 +23,11 @@ pub struct Subscriptions {
     subscribers: HashMap<u64, Subscriber>,
 }
 
-/// Those who listen to one name.
+/// The subscribers of one channel or pattern.
 #[derive(Debug)]
 struct Listeners {
     clients: Recipients,
-    /// Of a pattern.
+    /// The compiled glob, if this is a pattern.
     glob: Option<Box<Glob<'static>>>,
 }
 
@@ -38,11 +38,11 @@ struct Subscriber {
     shards: Names,
 }
 
-/// What a client listens to, and as which user it began to: it may be another one since.
+/// A client's subscriptions and the user that made each, since the client may have re-authenticated.
 type Names = BTreeMap<Name, Arc<User>>;
 
 impl Subscriptions {
-    /// Adds a subscription; says whether it is new.
+    /// Adds a subscription and returns whether it is new.
     pub fn subscribe(
         &mut self,
         client: &Arc<Client>,
@@ -73,7 +73,7 @@ impl Subscriptions {
         is_new
     }
 
-    /// Takes a subscription away; says whether there was one.
+    /// Removes a subscription and returns whether it existed.
     pub fn unsubscribe(&mut self, client: u64, kind: Kind, name: &[u8]) -> bool {
         let Some(subscriber) = self.subscribers.get_mut(&client) else {
             return false;
@@ -96,7 +96,7 @@ impl Subscriptions {
             .unwrap_or_default()
     }
 
-    /// Whether `may` holds for all that a client listens to, and for the users as whom it began to.
+    /// Returns whether `is_allowed` holds for each of the client's subscriptions and the user that made it.
     pub fn all(&self, client: u64, mut may: impl FnMut(&User, Kind, &[u8]) -> bool) -> bool {
         let subscriber = self.subscribers.get(&client);
         subscriber.is_none_or(|subscriber| {
@@ -108,14 +108,14 @@ impl Subscriptions {
         })
     }
 
-    /// How many channels, patterns and shard channels a client has.
+    /// Returns the client's number of channel, pattern and shard channel subscriptions.
     pub fn counts(&self, client: u64) -> [usize; 3] {
         self.subscribers.get(&client).map_or([0; 3], |s| {
             [s.channels.len(), s.patterns.len(), s.shards.len()]
         })
     }
 
-    /// HELLO has changed the version in which messages are written.
+    /// Updates the RESP version of a client's messages after HELLO.
     pub fn set_version(&mut self, client: u64, version: Version) {
         for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
             for name in self.names(client, kind) {
@@ -127,7 +127,7 @@ impl Subscriptions {
         }
     }
 
-    /// The connection is over, or RESET.
+    /// Removes all subscriptions of a client, on disconnect or RESET.
     pub fn drop_client(&mut self, client: u64) {
         for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
             for name in self.names(client, kind) {
@@ -136,7 +136,8 @@ impl Subscriptions {
         }
     }
 
-    /// Hands a message to everybody who listens (`kind`: Channel for PUBLISH, Shard for SPUBLISH); returns how many.
+    /// Delivers a message and returns the number of receivers. `kind` is `Channel` for PUBLISH and `Shard` for
+    /// SPUBLISH.
     pub fn publish(
         &self,
         kind: Kind,
@@ -177,7 +178,7 @@ impl Subscriptions {
         receivers
     }
 
-    /// A shard channel is no more here: all who listen to it are told.
+    /// Unsubscribes and notifies all subscribers of a shard channel that this node no longer serves.
     pub fn close_shard_channel(
         &mut self,
         channel: &[u8],
@@ -201,17 +202,17 @@ impl Subscriptions {
         }
     }
 
-    /// Whether anybody listens to anything; a keyspace notification can be skipped if not.
+    /// Returns whether there are no subscribers, in which case keyspace notifications can be skipped.
     pub fn is_empty(&self) -> bool {
         self.subscribers.is_empty()
     }
 
-    /// Channels (or shard channels) with at least one listener, in order.
+    /// Returns the channels or shard channels with at least one subscriber, sorted.
     pub fn active(&self, kind: Kind) -> impl Iterator<Item = &[u8]> {
         self.listeners(kind).keys().map(|name| &**name)
     }
 
-    /// How many listen to `name`.
+    /// Returns the number of subscribers of `name`.
     pub fn listener_count(&self, kind: Kind, name: &[u8]) -> usize {
         self.listeners(kind)
             .get(name)

@@ -1,11 +1,12 @@
-//! Client-side caching (CLIENT TRACKING): which clients have read which keys, and who is told when one changes.
+//! Client-side caching (CLIENT TRACKING): records which clients have read which keys and sends invalidations.
 //!
 //! ```text
-//!   reads ──▶ readers: key ──▶ clients ──┐ each is told once, and forgotten
+//!   reads ──▶ readers: key ──▶ clients ──┐ each is notified once, then removed
 //!   writes, expiry, eviction, flushes ───┤
-//!             prefixes ──▶ clients ──────┘ told at the end of the batch, all keys in one message (BCAST)
+//!             prefixes ──▶ clients ──────┘ notified at the end of the batch, all keys in one message (BCAST)
 //! ```
-//! Keys are the same in every database, as in Redis. A client is told of its own writes behind their replies.
+//! As in Redis, keys are tracked without regard to the database. Invalidations caused by a client's own write follow
+//! its reply.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::mem;
@@ -18,7 +19,7 @@ use super::Outgoing;
 use crate::acl::Accounts;
 use crate::clients::{Client, Clients};
 
-/// Where clients that speak RESP2 hear of keys that have changed.
+/// The invalidation channel for RESP2 clients.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// The clients of a shard that track keys.
@@ -26,12 +27,12 @@ const CHANNEL: &[u8] = b"__redis__:invalidate";
 pub struct Tracking {
     trackers: HashMap<u64, Tracker>,
     readers: BTreeMap<Vec<u8>, HashSet<u64>>,
-    /// Clients in `readers`, each counted once a key.
+    /// Number of (key, client) pairs in `readers`.
     items: usize,
-    /// The key that was forgotten last because there were too many.
+    /// The key most recently evicted from the table; eviction resumes after it.
     forgotten: Vec<u8>,
     prefixes: BTreeMap<Vec<u8>, Broadcast>,
-    /// Whether keys wait to be broadcast.
+    /// Whether BCAST invalidations are pending.
     has_news: bool,
 }
 
@@ -39,29 +40,28 @@ pub struct Tracking {
 #[derive(Debug)]
 pub struct Tracker {
     client: Arc<Client>,
-    /// Who is told in its place.
+    /// The client that receives the invalidations instead.
     pub redirect: Option<u64>,
-    /// It is not told of what it has changed itself.
+    /// NOLOOP: skip invalidations for the client's own writes.
     pub no_loop: bool,
-    /// That client is gone.
+    /// The redirect target has disconnected.
     pub is_broken: bool,
     /// BCAST.
     pub broadcast: bool,
-    /// In order.
     pub prefixes: BTreeSet<Vec<u8>>,
 }
 
 #[derive(Debug, Default)]
 struct Broadcast {
     listeners: BTreeSet<u64>,
-    /// Changed keys, and who has changed each last.
+    /// Changed keys and the last client that wrote each.
     keys: BTreeMap<Vec<u8>, Option<u64>>,
 }
 
-/// What CLIENT TRACKING ON asks for.
+/// Options of CLIENT TRACKING ON.
 #[derive(Debug, Default)]
 pub struct Options {
-    /// Who is told in its place.
+    /// REDIRECT
     pub redirect: Option<u64>,
     /// BCAST
     pub broadcast: bool,
@@ -72,27 +72,24 @@ pub struct Options {
 }
 
 impl Tracking {
-    /// Whether nobody tracks anything.
     pub fn is_empty(&self) -> bool {
         self.trackers.is_empty()
     }
 
-    /// Clients that track.
     pub fn client_count(&self) -> usize {
         self.trackers.len()
     }
 
-    /// Keys that are remembered, clients that have read them (each counted once a key), and prefixes.
+    /// Returns the number of tracked keys, (key, client) pairs and prefixes.
     pub fn counts(&self) -> (usize, usize, usize) {
         (self.readers.len(), self.items, self.prefixes.len())
     }
 
-    /// How `client` tracks.
     pub fn get(&self, client: u64) -> Option<&Tracker> {
         self.trackers.get(&client)
     }
 
-    /// `client` tracks from now on; prefixes come to those it has.
+    /// Enables tracking for `client`. New prefixes are added to its existing ones.
     pub fn enable(&mut self, client: &Arc<Client>, options: Options) {
         let tracker = self.trackers.entry(client.id).or_insert_with(|| Tracker {
             client: client.clone(),
@@ -115,7 +112,7 @@ impl Tracking {
         }
     }
 
-    /// `client` tracks nothing any more.
+    /// Disables tracking for `client`.
     pub fn disable(&mut self, client: u64) {
         let Some(tracker) = self.trackers.remove(&client) else {
             return;
@@ -134,7 +131,7 @@ impl Tracking {
         }
     }
 
-    /// `client` has read `key`.
+    /// Records that `client` has read `key`.
     pub fn remember(&mut self, client: u64, key: &[u8]) {
         let is_new = match self.readers.get_mut(key) {
             Some(readers) => readers.insert(client),
@@ -146,7 +143,7 @@ impl Tracking {
         self.items += usize::from(is_new);
     }
 
-    /// `key` has changed, or is gone.
+    /// Invalidates a key that was modified or deleted.
     pub fn changed(&mut self, key: &[u8], clients: &Clients, outgoing: &mut Outgoing) {
         let writer = outgoing.running();
         for (prefix, broadcast) in &mut self.prefixes {
@@ -173,7 +170,7 @@ impl Tracking {
         }
     }
 
-    /// All keys are gone.
+    /// Invalidates all keys after a flush.
     pub fn flushed(&mut self, clients: &Clients, outgoing: &mut Outgoing) {
         for tracker in self.trackers.values_mut() {
             tracker.send(clients, outgoing, |reply| reply.null());
@@ -182,7 +179,7 @@ impl Tracking {
         self.items = 0;
     }
 
-    /// At most `most` keys are remembered; whoever has read another is told that it is not any more. 0 = no limit.
+    /// Invalidates keys until at most `max_keys` are tracked. 0 means no limit.
     pub fn forget_beyond(&mut self, most: u64, clients: &Clients, outgoing: &mut Outgoing) {
         while most > 0 && self.readers.len() as u64 > most {
             let after = (Bound::Excluded(&self.forgotten), Bound::Unbounded);
@@ -196,7 +193,7 @@ impl Tracking {
         }
     }
 
-    /// A batch is over: who listens to prefixes is told of the keys that its user may read.
+    /// Sends pending BCAST invalidations at the end of a batch. Each client gets only the keys that its user may read.
     pub fn broadcast(&mut self, accounts: &Accounts, clients: &Clients, outgoing: &mut Outgoing) {
         if !mem::take(&mut self.has_news) {
             return;
@@ -257,14 +254,14 @@ impl Tracker {
                 reply.bulk(b"message");
                 reply.bulk(CHANNEL);
             }
-            // There is no way to tell it.
+            // RESP2 has no push messages outside pub/sub.
             Version::Resp2 => return,
         }
         write(&mut reply);
         outgoing.push(&receiver, &bytes);
     }
 
-    /// Whoever was to be told is gone: the client itself hears of that, if it can.
+    /// Marks the redirect as broken and notifies the client if it uses RESP3.
     fn break_off(&mut self, gone: u64, outgoing: &mut Outgoing) {
         self.is_broken = true;
         self.show();
@@ -279,7 +276,7 @@ impl Tracker {
         }
     }
 
-    /// For CLIENT LIST.
+    /// Copies the tracking state to the client's profile, for CLIENT LIST.
     fn show(&self) {
         self.client.profile().tracking = Some(crate::clients::Tracking {
             redirect: self.redirect.unwrap_or(0),

@@ -1,27 +1,26 @@
-//! What a blocked client waits for.
+//! Wake-up conditions of blocked clients.
 
 use almandine_storage::Kind;
 use almandine_storage::stream::Id;
 
-/// What a blocked client waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wait {
     /// Keys of the session's database; the first that becomes ready wins.
     pub keys: Vec<Vec<u8>>,
-    /// What the key must hold.
+    /// The type that the key must have.
     pub kind: Kind,
-    /// Unix time in milliseconds; none = for ever.
+    /// Unix time in milliseconds, or `None` to block forever.
     pub deadline_ms: Option<i64>,
-    /// The reply inside a transaction, where nothing waits. (A wait that is over is answered by `*-1`.)
+    /// The reply inside a transaction, where commands do not block. A timeout always replies `*-1`.
     pub in_exec: Nothing,
-    /// Instead of keys: acknowledgements.
+    /// Set for WAIT and WAITAOF, which have no keys.
     pub acknowledgements: Option<Acknowledgements>,
-    /// Of a reader of streams: what else.
+    /// Set for XREAD and XREADGROUP.
     pub reading: Option<Reading>,
 }
 
 impl Wait {
-    /// Until others have done something: they end it, by the client's number.
+    /// Blocks until a background operation completes and unblocks the client by ID.
     pub fn for_others() -> Wait {
         Wait {
             keys: Vec::new(),
@@ -33,7 +32,7 @@ impl Wait {
         }
     }
 
-    /// Until one of these streams has something for a reader.
+    /// Blocks until one of the streams has entries for the reader.
     pub(crate) fn for_entries(
         keys: Vec<Vec<u8>>,
         deadline_ms: Option<i64>,
@@ -49,46 +48,46 @@ impl Wait {
         }
     }
 
-    /// Whether the command is to run again now that a key holds this; none = the key has gone.
+    /// Returns whether to retry the command now that a key has type `kind`, or was deleted (`None`).
     pub fn wants(&self, kind: Option<Kind>) -> bool {
         kind == Some(self.kind) || self.needs_group()
     }
 
-    /// See [`Reading::needs_group`].
+    /// See [`StreamWait::needs_group`].
     pub fn needs_group(&self) -> bool {
         let reading = self.reading.as_ref();
         reading.is_some_and(|reading| reading.needs_group)
     }
 
-    /// When the command is to run again whatever has happened.
+    /// Returns the time at which to retry the command even if no key has changed.
     pub fn again_ms(&self) -> Option<i64> {
         self.reading.as_ref()?.again_ms
     }
 }
 
-/// What a reader of streams waits for beyond an entry.
+/// Extra state of a blocked stream reader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reading {
-    /// After which entry of each stream it reads: what `$` and `+` meant when it began to wait. Empty in XREADGROUP.
+    /// For each stream, the ID to read after, with `$` and `+` resolved at blocking time. Empty for XREADGROUP.
     pub after: Vec<Id>,
-    /// Whether it is told that a stream has gone, for its group has gone with it.
+    /// Whether to wake the reader when a stream is deleted, since its consumer group is deleted too.
     pub needs_group: bool,
-    /// When an entry that others have will have waited long enough to be taken over, Unix time in milliseconds.
+    /// Unix time in milliseconds at which a pending entry becomes idle enough to claim.
     pub again_ms: Option<i64>,
 }
 
-/// What WAIT and WAITAOF wait for.
+/// The condition of WAIT or WAITAOF.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Acknowledgements {
-    /// WAITAOF: replicas count once it is on their disks; whether it must be on ours too.
+    /// `Some` for WAITAOF, which counts replicas only after an fsync. The flag requires a local fsync too.
     pub on_disk: Option<bool>,
-    /// How many replicas.
+    /// Number of replicas required.
     pub replicas: usize,
-    /// Up to which offset of the journal; none = that of the batch that is running.
+    /// The journal offset to wait for, or `None` for the end of the current batch.
     pub offset: Option<u64>,
 }
 
-/// The two replies that say "nothing" in RESP2; both are `_` in RESP3.
+/// The two null replies of RESP2; both are `_` in RESP3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Nothing {
     /// `*-1`

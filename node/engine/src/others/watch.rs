@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-/// Keys are `(number of the database, key)`.
+/// Database index and key.
 type Key = (usize, Vec<u8>);
 
 /// The watched keys of a shard.
@@ -20,7 +20,6 @@ struct Watcher {
 }
 
 impl Watches {
-    /// Whether nobody watches anything.
     pub fn is_empty(&self) -> bool {
         self.by_client.is_empty()
     }
@@ -30,7 +29,7 @@ impl Watches {
         (self.by_client.len(), self.by_key.len())
     }
 
-    /// `client` watches `key` from now on; returns how many keys it watches.
+    /// Adds a watch and returns the number of keys that `client` now watches.
     pub fn watch(&mut self, client: u64, db: usize, key: &[u8]) -> usize {
         let watcher = self.by_client.entry(client).or_default();
         let key = (db, key.to_vec());
@@ -40,7 +39,7 @@ impl Watches {
         watcher.keys.len()
     }
 
-    /// `client` watches nothing any more; says whether one of its keys had changed.
+    /// Removes all watches of `client` and returns whether any of its keys had changed.
     pub fn unwatch(&mut self, client: u64) -> bool {
         let Some(watcher) = self.by_client.remove(&client) else {
             return false;
@@ -56,7 +55,7 @@ impl Watches {
         watcher.broken
     }
 
-    /// A key has changed.
+    /// Marks all watchers of `key` as dirty.
     pub fn touch(&mut self, db: usize, key: Vec<u8>) {
         for client in self.by_key.get(&(db, key)).into_iter().flatten() {
             if let Some(watcher) = self.by_client.get_mut(client) {
@@ -65,7 +64,7 @@ impl Watches {
         }
     }
 
-    /// The keys that `client` watches, with the numbers of their databases.
+    /// Returns the database and name of each key that `client` watches.
     pub fn keys_of_client(&self, client: u64) -> Vec<(usize, Vec<u8>)> {
         self.by_client
             .get(&client)
@@ -73,7 +72,7 @@ impl Watches {
             .unwrap_or_default()
     }
 
-    /// The watched keys of a database, for whoever replaces all of it (FLUSHDB, SWAPDB).
+    /// Returns the watched keys of `db`, for FLUSHDB and SWAPDB.
     pub fn keys_of(&self, db: usize) -> Vec<Vec<u8>> {
         self.by_key
             .keys()

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::memory;
 
-/// What a buffer is used for.
+/// The purpose of a buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Account {
     /// Requests and replies of clients. They count toward `maxmemory` up to `maxmemory-clients`.

@@ -1,14 +1,15 @@
-//! How much memory the process has allocated: `used_memory`, and what `maxmemory` is held against.
+//! Allocation accounting for `used_memory` and `maxmemory`.
 //!
-//! Every thread counts in a cell of its own, so an allocation costs no shared atomic; a block freed by another thread makes
-//! that thread's cell negative, and the sum right. Threads that come late share a cell: over the months a node starts many.
+//! Each thread counts in a separate cell, so an allocation needs no contended atomic. Freeing another thread's block
+//! can make a cell negative, but the sum stays correct. Later threads share one cell, because a long-running node
+//! starts many.
 #![expect(unsafe_code, reason = "a global allocator is an unsafe trait")]
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 
-/// The first so many threads have cells of their own; the cell behind those is for all others.
+/// Number of threads that get a dedicated cell. All later threads share one more.
 const OWN: usize = 63;
 
 #[repr(align(64))]
@@ -21,7 +22,7 @@ thread_local! {
     static MINE: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
-/// Bytes asked of the allocator and not given back.
+/// Returns the bytes currently allocated.
 pub fn used() -> usize {
     let threads = NEXT.load(Ordering::Relaxed).min(OWN + 1);
     let sum: isize = COUNTS[..threads]
@@ -31,13 +32,13 @@ pub fn used() -> usize {
     usize::try_from(sum).unwrap_or(0)
 }
 
-/// What this thread has added to the sum: what it frees is seen here, whatever others allocate meanwhile.
+/// Returns this thread's net allocations, to measure what it frees regardless of other threads.
 pub fn used_here() -> isize {
     let mine = COUNTS.get(MINE.get());
     mine.map_or(0, |cell| cell.0.load(Ordering::Relaxed))
 }
 
-/// An allocator that counts.
+/// An allocator wrapper that counts allocated bytes.
 #[derive(Debug)]
 pub struct Counting<A>(pub A);
 

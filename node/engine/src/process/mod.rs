@@ -1,4 +1,4 @@
-//! What the process has of the machine: time, memory, file descriptors.
+//! Process-level resources: time, memory and file descriptors.
 
 pub mod buffers;
 pub mod memory;

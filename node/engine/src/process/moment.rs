@@ -1,23 +1,23 @@
-//! One look at the clock for both: the time of day, by which keys expire, and the time by which commands are measured.
+//! Wall-clock time (for expiry) and monotonic time (for latency) from a single clock read.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// For how long the time of day is derived from an earlier look at it: that soon an operator who sets the clock is obeyed.
+/// Maximum age of an anchor, which bounds the delay before a change of the system clock is noticed.
 const FRESH: Duration = Duration::from_millis(10);
-/// Between the two looks of an anchor no more may pass, else they do not belong together.
+/// Maximum gap between the two clock reads of a valid anchor.
 const TOGETHER: Duration = Duration::from_micros(100);
 
-/// See the module.
+/// A point in time on both clocks.
 #[derive(Debug, Clone, Copy)]
 pub struct Moment {
-    /// For measuring.
+    /// Monotonic time.
     pub at: Instant,
     /// Unix time in milliseconds.
     pub ms: i64,
 }
 
-/// Both clocks at one time.
+/// Simultaneous readings of both clocks.
 #[derive(Debug, Clone, Copy)]
 struct Anchor {
     at: Instant,
@@ -30,14 +30,13 @@ thread_local! {
 }
 
 impl Moment {
-    /// Now, with another time of day.
+    /// Returns the current instant with `ms` as its wall-clock time.
     #[cfg(test)]
     pub fn of_day(ms: i64) -> Moment {
         let at = Instant::now();
         Moment { at, ms }
     }
 
-    /// Now.
     #[inline]
     pub fn now() -> Moment {
         let at = Instant::now();
@@ -58,14 +57,14 @@ impl Moment {
 }
 
 impl Anchor {
-    /// Unix time in milliseconds, unless the anchor is too old.
+    /// Returns the Unix time in milliseconds at `at`, or `None` if the anchor is too old.
     fn derive(self, at: Instant) -> Option<i64> {
         let elapsed = at.saturating_duration_since(self.at);
         (elapsed < FRESH).then(|| (self.micros + i64::from(elapsed.subsec_micros())) / 1000)
     }
 }
 
-/// Unix time in milliseconds. Nobody else asks the system for it but the command TIME.
+/// Returns the Unix time in milliseconds. Only this module and TIME read the system clock.
 pub fn now_ms() -> i64 {
     unix_micros() / 1000
 }
@@ -105,7 +104,7 @@ mod tests {
         let mut widest = 0;
         while Instant::now() < end {
             let (before, moment, after) = (now_ms(), Moment::now(), now_ms());
-            // The clock of the system may be steered a little between two looks.
+            // The system clock may be slewed between two reads.
             widest = widest.max(before - moment.ms).max(moment.ms - after);
         }
         assert!(widest <= 1, "{widest} ms apart");

@@ -1,5 +1,5 @@
-//! How many files the process may open. Every client is one; without room for all whom `maxclients` permits, those beyond
-//! would wait for ever instead of being told.
+//! The open file limit. Each client needs a descriptor; if the limit were below `maxclients`, excess clients would hang
+//! instead of getting an error.
 #![expect(
     unsafe_code,
     reason = "the calls of the system have no safe form in std"
@@ -10,27 +10,27 @@ use std::io;
 use almandine_catalog::params::Params;
 use almandine_storage::disk::spare;
 
-/// Connections by HTTP at a time.
+/// Maximum number of concurrent HTTP connections.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 
-/// Files beside those of clients and of the threads that carry them: sockets that listen and those to other nodes, event queues
-/// of all other threads, files on the disk, and what is kept for more of them.
+/// Descriptors for everything but clients and worker threads: listeners, peer connections, other threads' event queues,
+/// data files and spares.
 const RESERVED: u64 = 112;
-/// Files of a thread that carries clients: its event queues.
+/// Descriptors for the event queues of one worker thread.
 const PER_THREAD: u64 = 8;
 
-/// What came of asking for room.
+/// The result of raising the open file limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Room {
-    /// For so many clients there is room: as many as were asked for, or fewer.
+    /// Number of clients that fit, at most `maxclients`.
     pub clients: usize,
-    /// Files that the process might open before.
+    /// The previous limit.
     pub before: u64,
-    /// Files that it may open now.
+    /// The current limit.
     pub files: u64,
 }
 
-/// Files that are not there for clients.
+/// Returns the number of descriptors that are not available for clients.
 fn reserved(params: &Params) -> u64 {
     let by_http = match params.http_port {
         0 => 0,
@@ -39,10 +39,10 @@ fn reserved(params: &Params) -> u64 {
     RESERVED + by_http + PER_THREAD * params.worker_threads() as u64
 }
 
-/// Makes room for the `maxclients` of `params`, as far as the system permits.
+/// Raises the soft limit to fit `maxclients`, up to the hard limit.
 ///
 /// # Errors
-/// The system does not tell its limit.
+/// Fails if `getrlimit` does.
 pub fn make_room(params: &Params) -> io::Result<Room> {
     let (clients, reserved) = (params.maxclients, reserved(params));
     let wanted = (clients as u64).saturating_add(reserved);
@@ -74,10 +74,10 @@ fn room(clients: usize, before: u64, files: u64, reserved: u64) -> Room {
     }
 }
 
-/// Makes room for `maxclients` at the start; lowers it where there is none. Returns what is to be said about it.
+/// Raises the limit at startup and lowers `maxclients` if it still does not fit. Returns a warning to log, if any.
 ///
 /// # Errors
-/// There is room for no client at all.
+/// Fails if not even one client fits.
 pub fn fit(params: &mut Params) -> Result<Option<String>, String> {
     let wanted = params.maxclients;
     let room = match make_room(params) {
@@ -96,7 +96,7 @@ pub fn fit(params: &mut Params) -> Result<Option<String>, String> {
             room.files,
         ));
     }
-    // Where there are fewer than the system says, the first client that is refused tells of it.
+    // If fewer descriptors are available than the limit suggests, that is reported when the first client is rejected.
     spare::keep();
     params.maxclients = room.clients;
     Ok((room.clients < wanted).then(|| {

@@ -1,4 +1,4 @@
-//! The progress of long work, with an estimate of the remaining time.
+//! Progress of a long operation, with an estimate of the remaining time.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use tracing::info;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How much of some work is done, in bytes or keys.
+/// Progress in bytes or keys.
 #[derive(Debug, Clone, Copy)]
 pub struct Progress {
     /// When the work started.
@@ -19,7 +19,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Work that started at `began`.
+    /// Creates a tracker for work that started at `started`.
     pub fn since(began: Instant) -> Self {
         Progress {
             began,
@@ -29,7 +29,7 @@ impl Progress {
         }
     }
 
-    /// Records the progress, and logs it as `what` every two seconds.
+    /// Records the progress and logs it with `message` every two seconds.
     pub fn advance(&mut self, done: u64, total: u64, what: &str) {
         (self.done, self.total) = (done, total);
         if self.logged.elapsed() >= LOG_INTERVAL {
@@ -42,7 +42,7 @@ impl Progress {
         }
     }
 
-    /// From 0 to 100.
+    /// Returns the progress from 0 to 100.
     pub fn percent(&self) -> f64 {
         match self.total {
             0 => 0.0,

@@ -1,4 +1,4 @@
-//! A suffix becomes a file.
+//! Writes quarantine files.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,26 +10,25 @@ use almandine_storage::disk::sync_parent;
 use super::requests::{Next, RequestSplitter};
 use super::{Form, Kept, Quarantine, Suffix};
 
-/// What has become of a suffix.
+/// The result of quarantining a suffix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is on the disk, with so many requests.
+    /// A file was written with this many requests.
     Kept(Kept, u64),
-    /// It was before.
+    /// The suffix was already quarantined.
     Known(Kept),
-    /// It changes nothing: the stream was only kept alive by it.
+    /// The suffix had no writes, only keepalives.
     Idle,
 }
 
-/// How a file is called while it is written.
+/// Name prefix of a file that is being written.
 const BEGUN: &str = ".begun-";
 
 impl Quarantine {
-    /// Writes what `read` has of `suffix`, and comes back when the disk has it. `read` is asked for bytes from an offset on, and
-    /// appends at least one.
+    /// Writes `suffix` to a file and fsyncs it. `read` must append at least one byte, starting at the given offset.
     ///
     /// # Errors
-    /// The disk, or `read`.
+    /// Returns any error from `read` or the file system.
     pub fn keep(
         &self,
         suffix: Suffix,
@@ -48,7 +47,7 @@ impl Quarantine {
         Ok(Outcome::Kept(kept, requests))
     }
 
-    /// The file that already holds this suffix, from an earlier attempt to sync.
+    /// Returns the file that already holds `suffix` from an earlier sync attempt, if any.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -56,10 +55,10 @@ impl Quarantine {
         Ok(self.list()?.into_iter().find(|kept| kept.suffix == *suffix))
     }
 
-    /// Creates a file, and the directory if necessary.
+    /// Creates a temporary file, and the directory if necessary.
     ///
     /// # Errors
-    /// The disk.
+    /// Returns any I/O error.
     pub fn create(&self) -> io::Result<PendingFile> {
         match fs::create_dir(&self.dir) {
             Ok(()) => sync_parent(&self.dir)?,
@@ -69,10 +68,10 @@ impl Quarantine {
         PendingFile::create(&self.dir)
     }
 
-    /// Fsyncs a complete file and gives it its name.
+    /// Fsyncs a complete file and renames it to its final name.
     ///
     /// # Errors
-    /// The disk.
+    /// Returns any I/O error.
     pub fn commit(
         &self,
         pending: PendingFile,
@@ -114,12 +113,12 @@ impl PendingFile {
     /// Appends bytes.
     ///
     /// # Errors
-    /// The disk.
+    /// Returns any I/O error.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)
     }
 
-    /// Returns how many requests that change something were written.
+    /// Copies `suffix` without its keepalives and returns the number of write requests.
     fn fill(
         &mut self,
         suffix: &Suffix,
@@ -150,7 +149,7 @@ impl PendingFile {
                 cut => drop(cut?),
             }
             if !is_cut || at == suffix.to {
-                // What nobody understands, or the beginning of a request, is kept as it is.
+                // Preserve unparseable bytes and an incomplete last request verbatim.
                 let rest = cutter.rest();
                 requests += u64::from(!rest.is_empty());
                 self.write(&rest)?;
@@ -162,7 +161,7 @@ impl PendingFile {
 
 impl Drop for PendingFile {
     fn drop(&mut self) {
-        // It has been renamed, or nobody needs it.
+        // The file was either renamed or is no longer needed.
         let _ = fs::remove_file(&self.path);
     }
 }

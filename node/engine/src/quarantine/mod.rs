@@ -1,13 +1,14 @@
-//! Data that this node had and its primary did not, saved before a resync replaces it. A suffix of the replication stream is stored
-//! as RESP commands for `redis-cli --pipe`. If there is no such suffix, the whole dataset is stored as an RDB snapshot. Nothing here
-//! is ever loaded again automatically.
+//! Data that this node had and its primary did not, saved before a resync replaces it. A suffix of the replication
+//! stream is stored as RESP commands for `redis-cli --pipe`. If there is no such suffix, the entire dataset is stored
+//! as an RDB snapshot. Quarantined data is never loaded automatically.
 //!
 //! ```text
-//!   mod.rs        the files: names, LIST, DROP, the bound on all of them
-//!   keep.rs       writes one, and has it on the disk before anything is replaced
-//!   requests.rs   cuts bytes into requests; SHOW
+//!   mod.rs        file names, LIST, DROP and the size limit
+//!   writer.rs     writes and fsyncs a file before any data is replaced
+//!   requests.rs   splits bytes into requests; SHOW
 //! ```
-//! Names are `NODE-TERM-FROM-TO-TIME.resp` or `.rdb`: hex digits and numbers, so no name that a client says leads out of the directory.
+//! Files are named `NODE-TERM-FROM-TO-TIME.resp` or `.rdb`. The fields are hex or decimal digits, so a client-supplied
+//! name cannot escape the directory.
 
 mod keep;
 mod requests;
@@ -24,9 +25,9 @@ use crate::journal::Id;
 /// A part of the stream that only this node has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suffix {
-    /// What the node calls itself: 40 hex digits.
+    /// The node's ID: 40 hex digits.
     pub node: String,
-    /// The last id that its stream had.
+    /// The stream's last replication ID.
     pub term: Id,
     /// The offset before its first byte.
     pub from: u64,
@@ -34,26 +35,24 @@ pub struct Suffix {
     pub to: u64,
 }
 
-/// A file.
+/// Metadata of a quarantine file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kept {
-    /// What it holds.
     pub suffix: Suffix,
-    /// How it is stored.
     pub form: Form,
-    /// When it was written, Unix time in milliseconds.
+    /// Creation time in Unix milliseconds.
     pub time_ms: u64,
-    /// Its length.
+    /// File size.
     pub bytes: u64,
 }
 
-/// The directory of the files.
+/// The quarantine directory.
 #[derive(Debug)]
 pub struct Quarantine {
     dir: PathBuf,
 }
 
-/// What a file contains.
+/// The format of a quarantine file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
     /// The commands of the suffix.
@@ -73,7 +72,7 @@ impl Form {
     }
 }
 
-/// Digits of a name and of an id.
+/// Number of hex digits in a node ID.
 const HEX: usize = 40;
 
 impl Kept {
@@ -89,7 +88,7 @@ impl Kept {
         format!("{node}-{term}-{from}-{to}-{time_ms}.{extension}")
     }
 
-    /// The file of this name, if it is one of ours.
+    /// Parses a file name. Returns `None` if it is not a quarantine file.
     fn parse(name: &str, bytes: u64) -> Option<Kept> {
         let (stem, extension) = name.rsplit_once('.')?;
         let form = Form::ALL
@@ -111,27 +110,26 @@ impl Kept {
             time_ms: number()?,
             bytes,
         };
-        // Numbers have other spellings, and more may follow.
+        // The round trip rejects non-canonical numbers and trailing fields.
         (is_hex && kept.name() == name).then_some(kept)
     }
 }
 
 impl Default for Quarantine {
-    /// That of this node, in the directory that it runs in.
+    /// Uses `quarantine` in the working directory.
     fn default() -> Self {
         Quarantine::new("quarantine")
     }
 }
 
 impl Quarantine {
-    /// In this directory.
     pub fn new(dir: impl AsRef<Path>) -> Self {
         Quarantine {
             dir: dir.as_ref().to_owned(),
         }
     }
 
-    /// All files, oldest first.
+    /// Returns all files, oldest first.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -153,7 +151,7 @@ impl Quarantine {
         Ok(found)
     }
 
-    /// The file that a client calls so.
+    /// Looks up a file by its client-supplied name.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -162,21 +160,21 @@ impl Quarantine {
         Ok(files.find(|kept| kept.name().as_bytes() == name))
     }
 
-    /// Removes a file.
+    /// Removes a file durably.
     ///
     /// # Errors
-    /// The disk.
+    /// Returns any I/O error.
     pub fn remove(&self, kept: &Kept) -> io::Result<()> {
         let path = self.path(kept);
         fs::remove_file(&path)?;
         sync_parent(&path)
     }
 
-    /// Removes the oldest files of one form until the rest of them take no more than `most` bytes; the newest one stays. Returns
-    /// the removed files. Forms are counted separately, so that a few commands never displace a snapshot.
+    /// Removes and returns the oldest files of one format until the rest fit in `max_bytes`, always keeping the newest.
+    /// Formats are counted separately, so that a few commands never displace a snapshot.
     ///
     /// # Errors
-    /// The disk.
+    /// Returns any I/O error.
     pub fn shrink(&self, form: Form, most: u64) -> io::Result<Vec<Kept>> {
         let mut files = self.list()?;
         files.retain(|kept| kept.form == form);

@@ -1,4 +1,4 @@
-//! Bytes that come in pieces, cut into requests.
+//! Splits a chunked byte stream into requests.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -9,10 +9,9 @@ use almandine_protocol::{Batch, Parser};
 use super::{Kept, Quarantine};
 use crate::replication::STREAM_LIMITS;
 
-/// Bytes that are read at a time.
+/// Read size in bytes.
 const STEP: usize = 256 << 10;
 
-/// See the module.
 #[derive(Default)]
 pub(super) struct RequestSplitter {
     parser: Parser,
@@ -20,7 +19,7 @@ pub(super) struct RequestSplitter {
     unread: Vec<u8>,
 }
 
-/// What becomes of the requests after one.
+/// Whether to continue with the next request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
     More,
@@ -28,7 +27,7 @@ pub(super) enum Next {
 }
 
 impl RequestSplitter {
-    /// Hands over all requests that are whole with this piece, each with its bytes, until there are enough.
+    /// Appends `chunk` and calls `visit` with each complete request and its raw bytes, until it returns `Stop`.
     pub(super) fn add(
         &mut self,
         piece: &[u8],
@@ -61,14 +60,14 @@ impl RequestSplitter {
         }
     }
 
-    /// The bytes that are no whole request, or none at all.
+    /// Takes the remaining bytes, which are incomplete or invalid.
     pub(super) fn rest(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.unread)
     }
 }
 
 impl Quarantine {
-    /// The requests of a file, at most `count` of those after the first `skipped` ones.
+    /// Returns up to `count` requests of a file, after the first `skipped`.
     ///
     /// # Errors
     /// The file cannot be read.

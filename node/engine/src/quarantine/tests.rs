@@ -3,7 +3,7 @@ use std::slice::from_ref;
 
 use super::*;
 
-/// A directory of its own, removed at the end.
+/// A quarantine in a temporary directory, removed on drop.
 struct Stage {
     parent: PathBuf,
     quarantine: Quarantine,
@@ -18,7 +18,7 @@ impl Stage {
         Stage { parent, quarantine }
     }
 
-    /// Keeps `stream` from `from` on, read in pieces of `step` bytes.
+    /// Quarantines `stream`, which starts at offset `from`, reading `step` bytes at a time.
     fn keep(&self, stream: &str, from: u64, time_ms: u64, step: usize) -> Outcome {
         let stream = stream.replace(';', "\r\n").into_bytes();
         let suffix = suffix(from, from + stream.len() as u64);
@@ -44,7 +44,7 @@ impl Stage {
 
 impl Drop for Stage {
     fn drop(&mut self) {
-        // It is in the directory for such files.
+        // Best effort: a leftover in the temp directory is harmless.
         let _ = fs::remove_dir_all(&self.parent);
     }
 }

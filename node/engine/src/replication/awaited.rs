@@ -1,4 +1,4 @@
-//! The replicas that a primary waits for before it answers.
+//! The replicas whose acknowledgements a primary requires before it replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::{Replication, lock};
 use crate::journal::Journal;
 
 impl Replication {
-    /// From now on replies wait for these replicas, all of them.
+    /// Makes replies wait for all of `replicas`.
     pub fn await_replicas(&self, replicas: BTreeSet<NodeId>, journal: &Journal) {
         let mut awaited = lock(&self.awaited);
         match replicas.is_empty() {
@@ -19,7 +19,7 @@ impl Replication {
         self.confirm_for(&awaited, journal);
     }
 
-    /// A replica has confirmed something. Whether all have now what they had not.
+    /// Recomputes the confirmed offset after an acknowledgement. Returns whether it advanced.
     pub fn look_at_confirmed(&self, journal: &Journal) -> bool {
         let awaited = lock(&self.awaited);
         self.confirm_for(&awaited, journal)
@@ -29,14 +29,14 @@ impl Replication {
         let confirmed = self.confirmed();
         let of = |replica: &NodeId| confirmed.get(replica).copied();
         let least = awaited.iter().map(of).min();
-        // Whoever is not here has confirmed nothing.
+        // A disconnected replica has confirmed nothing.
         least
             .flatten()
             .is_some_and(|offset| journal.confirm(offset))
     }
 
-    /// Up to where each replica that is here has said that it has everything; by its last connection, for it may have lost its
-    /// data since the one before.
+    /// Returns the confirmed offset of each connected replica. Only its latest connection counts, because it may have
+    /// lost data since an earlier one.
     pub fn confirmed(&self) -> BTreeMap<NodeId, u64> {
         let mut confirmed = BTreeMap::new();
         for replica in lock(&self.replicas).values() {

@@ -1,19 +1,19 @@
-//! How a copy of all data arrives: where it ends.
+//! Framing of the RDB payload in a full resync.
 
-/// How the end of a copy is found.
+/// The way that the end of the payload is detected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CopyEnd {
-    /// After so many bytes.
+    /// The payload has this length.
     Length(u64),
-    /// These bytes follow, and nothing more.
+    /// The payload is terminated by this EOF mark, with nothing after it.
     Mark(Vec<u8>),
 }
 
-/// Bytes of a mark.
+/// Length of an EOF mark.
 const MARK: usize = 40;
 
 impl CopyEnd {
-    /// What the first line says: `$length`, or `$EOF:` and the mark. None if it is no such line.
+    /// Parses a `$<length>` or `$EOF:<mark>` header.
     pub fn announced(line: &str) -> Option<CopyEnd> {
         let rest = line.strip_prefix('$')?;
         match rest.strip_prefix("EOF:") {
@@ -23,7 +23,8 @@ impl CopyEnd {
         }
     }
 
-    /// Takes what certainly belongs to the copy, of which `received` bytes are here already; says whether it ends.
+    /// Removes from `unread` the bytes that certainly belong to the payload, of which `received` were consumed before.
+    /// Also returns whether the payload is complete.
     pub fn cut(&self, unread: &mut Vec<u8>, received: u64) -> (Vec<u8>, bool) {
         match self {
             CopyEnd::Length(length) => {
@@ -38,7 +39,7 @@ impl CopyEnd {
                 (std::mem::take(unread), true)
             }
             CopyEnd::Mark(mark) => {
-                // The mark may have begun.
+                // The tail may be a prefix of the mark.
                 let sure = unread.len().saturating_sub(mark.len());
                 let rest = unread.split_off(sure);
                 (std::mem::replace(unread, rest), false)
@@ -62,7 +63,6 @@ mod tests {
         }
     }
 
-    /// However the bytes arrive.
     #[test]
     fn the_end_is_found_wherever_reads_end() {
         let mark = vec![b'm'; 40];

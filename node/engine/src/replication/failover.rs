@@ -1,51 +1,49 @@
-//! FAILOVER: a primary hands its place over to one of its replicas.
+//! FAILOVER: a switchover from a primary to one of its replicas.
 //!
 //! ```text
-//!   None ──FAILOVER──▶ Waiting ──a replica has everything──▶ InProgress ──it leads──▶ None
-//!     ▲                   │ writes are paused                    │ we are its replica already
-//!     └──── aborted ──────┴──────────────────────────────────────┘ it refuses: we lead again
+//!   None ──FAILOVER──▶ Waiting ────a replica caught up─────▶ InProgress ──target promoted──▶ None
+//!     ▲                   │ writes are paused                    │ this node is already its replica
+//!     └──── aborted ──────┴──────────────────────────────────────┘ target refuses: primary again
 //! ```
 
 use std::sync::Arc;
 
 use super::replica::{Replica, ReplicaState};
 
-/// What was asked for.
+/// The options of FAILOVER.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// Which replica; none = the first that has everything.
+    /// The replica to promote, or `None` for the first that catches up.
     pub target: Option<(String, u16)>,
-    /// Until when, Unix time in milliseconds; none = for ever.
+    /// Unix time in milliseconds, or `None` for no timeout.
     pub deadline_ms: Option<i64>,
-    /// Whether the target takes over at the deadline though it lacks something.
+    /// Whether to promote the target at the deadline even if it has not caught up.
     pub is_forced: bool,
 }
 
-/// How it stands.
+/// The state of FAILOVER.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Failover {
-    /// There is none.
     #[default]
     None,
-    /// Writes are paused until a replica has everything.
+    /// Writes are paused until a replica catches up.
     Waiting(Plan),
-    /// This replica is asked to take over.
+    /// The replica at this address is being promoted.
     InProgress(String, u16),
 }
 
-/// What comes next while a failover waits.
+/// The next action of a failover that is waiting for a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing yet.
     Wait,
-    /// This replica takes over.
+    /// Promote the replica at this address.
     HandOver(String, u16),
-    /// It has come to nothing.
+    /// The deadline has passed.
     GiveUp,
 }
 
 impl Failover {
-    /// As INFO prints it.
+    /// Returns the state as shown by INFO.
     pub fn name(&self) -> &'static str {
         match self {
             Failover::None => "no-failover",
@@ -56,7 +54,7 @@ impl Failover {
 }
 
 impl Plan {
-    /// What comes next: the stream ends at `offset`, and nothing is added to it while writes are paused.
+    /// Returns the next action. `offset` is the end of the stream, which is fixed while writes are paused.
     pub fn step(&self, replicas: &[Arc<Replica>], offset: u64, now_ms: i64) -> Step {
         if self.deadline_ms.is_some_and(|deadline| now_ms >= deadline) {
             return match &self.target {
@@ -78,7 +76,7 @@ impl Plan {
     }
 }
 
-/// How a replica at this address stands, if there is one.
+/// Returns the state of the replica at `host:port`, if any.
 pub(super) fn find(replicas: &[Arc<Replica>], host: &str, port: u16) -> Option<ReplicaState> {
     let found = replicas.iter().find(|replica| replica.is_at(host, port));
     found.map(|replica| replica.state())

@@ -18,7 +18,7 @@ const BYTES_PER_SECOND: u64 = 10 << 20;
 /// Bounds a period that further slow commands keep extending.
 const PERIOD_MAX: Duration = Duration::from_secs(60);
 
-/// The current grace period. Shards write it on their ticks; the failure detector and the gates read it.
+/// The current grace period. Shards write it on their ticks; the failure detector and the reply gates read it.
 #[derive(Debug, Default)]
 pub struct Grace(Mutex<State>);
 
@@ -99,7 +99,7 @@ impl Grace {
         lock(&self.0).ticked = Some(tick.at);
     }
 
-    /// Whether missing acknowledgements are the primary's own doing.
+    /// Returns whether missing acknowledgements are explained by a stall or large write on the primary.
     pub fn is_active(&self, journal: &Journal) -> bool {
         let state = lock(&self.0);
         let lasts = |it: Period| Instant::now() < it.until && it.is_unconfirmed(journal);

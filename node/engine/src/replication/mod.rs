@@ -1,5 +1,5 @@
-//! How this node stands to others: a primary, or the replica of one; and the replicas that hang on it. What all threads see
-//! of that; the links themselves are actors.
+//! Replication state shared by all threads: the node's role, its primary and its replicas. The links themselves are
+//! actors.
 //!
 //! ```text
 //!   REPLICAOF ──▶ Replication ──role_changed──▶ ReplicationActor ── links
@@ -7,8 +7,8 @@
 //!                     │  └─ is_replica, good replicas ──▶ shards       │
 //!                     └───────────── progress ─────────────────────────┘
 //! ```
-//! Architecture invariant: no socket here. The role changes only on the shard's thread, so a batch never sees half a change;
-//! its number tells a link that was started for an earlier one that it is too late.
+//! Architecture invariant: no socket here. The role changes only on the shard's thread, so a batch never sees half a
+//! change. Each change increments the role epoch, which invalidates links started for an earlier role.
 
 mod awaited;
 mod copy_end;
@@ -31,7 +31,7 @@ pub use grace::{Grace, Tick};
 pub use replica::{Announced, Attachment, Replica, ReplicaState, Start};
 pub use upstream::{LinkState, Obstacle, Upstream};
 
-/// What a stream may hold: whatever the primary sends is ours to take.
+/// Parser limits for the replication stream. A replica must accept whatever its primary sends.
 pub const STREAM_LIMITS: Limits = Limits {
     bulk: u32::MAX as u64,
     arguments: i32::MAX as usize,
@@ -49,20 +49,19 @@ pub struct Replication {
     is_replica: AtomicBool,
     is_connected: AtomicBool,
     is_emptied: AtomicBool,
-    /// How often the role has changed.
+    /// Incremented on every role change.
     changes: AtomicU64,
     upstream: Mutex<Option<Upstream>>,
     replicas: Mutex<BTreeMap<u64, Arc<Replica>>>,
     count: AtomicUsize,
-    /// Whether a replica hangs on this node, or did not long ago.
+    /// Whether a replica is attached, or was recently.
     is_heard: AtomicBool,
     good: AtomicUsize,
-    /// Whom replies wait for.
+    /// The replicas that replies wait for.
     awaited: Mutex<BTreeSet<NodeId>>,
-    /// Clients that wait for acknowledgements.
+    /// Number of clients in WAIT or WAITAOF.
     waiting: AtomicUsize,
     failover: Mutex<Failover>,
-    /// Whether there is one.
     is_failing_over: AtomicBool,
     /// When a replica last disconnected, or this node was promoted.
     departed: Mutex<Option<Instant>>,
@@ -72,7 +71,7 @@ pub struct Replication {
     pub counters: Counters,
 }
 
-/// How often replicas were brought up to date, and how.
+/// Resync and traffic counters.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// `sync_full`
@@ -81,31 +80,28 @@ pub struct Counters {
     pub partial: AtomicU64,
     /// `sync_partial_err`
     pub refused: AtomicU64,
-    /// Requests of the stream that were refused.
+    /// Commands from the primary that returned an error.
     pub unexpected: AtomicU64,
-    /// Bytes that came from the primary.
+    /// Bytes received from the primary.
     pub received: AtomicU64,
-    /// Bytes that went to replicas.
+    /// Bytes sent to replicas.
     pub sent: AtomicU64,
 }
 
-/// What a batch must know of the role; it stands still while the batch runs.
+/// A snapshot of the role that stays constant during a batch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// Whether there is a primary above.
     pub is_replica: bool,
-    /// Whether the primary cannot be reached.
+    /// Whether the node is a replica whose link to the primary is down.
     pub is_cut_off: bool,
 }
 
 impl Replication {
-    /// Whether this node is a replica.
     #[inline]
     pub fn is_replica(&self) -> bool {
         self.is_replica.load(Ordering::Acquire)
     }
 
-    /// See [`Standing`].
     #[inline]
     pub fn standing(&self) -> Standing {
         let is_replica = self.is_replica();
@@ -115,14 +111,14 @@ impl Replication {
         }
     }
 
-    /// The node follows this primary from now on.
+    /// Makes the node a replica of `host:port`.
     pub fn follow(&self, host: &str, port: u16, now_ms: i64) {
         let mut upstream = self.upstream();
         *upstream = Some(Upstream::new(host, port, now_ms));
         self.changed(true);
     }
 
-    /// The node is a primary from now on; false if it was one.
+    /// Makes the node a primary. Returns `false` if it already was one.
     pub fn lead(&self) -> bool {
         let mut upstream = self.upstream();
         let was_replica = upstream.take().is_some();
@@ -139,27 +135,28 @@ impl Replication {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Whether the keys were removed for a copy that is not here yet: files and replicas have the old ones still.
+    /// Returns whether the keys were flushed for a full resync that has not completed. The files and replicas still
+    /// have the old keys.
     pub fn is_emptied(&self) -> bool {
         self.is_emptied.load(Ordering::Acquire)
     }
 
-    /// See [`Replication::is_emptied`]; returns what was. Only on the shard's thread.
+    /// Sets [`Replication::is_emptied`] and returns the old value. Call only on the shard's thread.
     pub fn set_emptied(&self, is_emptied: bool) -> bool {
         self.is_emptied.swap(is_emptied, Ordering::AcqRel)
     }
 
-    /// How often the role has changed.
+    /// Returns the number of role changes so far.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
 
-    /// The primary above, if there is one.
+    /// Locks the state of the link to the primary, which is `None` on a primary.
     pub fn upstream(&self) -> MutexGuard<'_, Option<Upstream>> {
         lock(&self.upstream)
     }
 
-    /// The link that was started when the role had changed `changes` times has come this far.
+    /// Updates the link state, unless the link belongs to an outdated `role_epoch`.
     pub fn link(&self, changes: u64, state: LinkState, now_ms: i64) {
         let mut upstream = self.upstream();
         let Some(upstream) = upstream.as_mut().filter(|_| self.changes() == changes) else {
@@ -170,7 +167,7 @@ impl Replication {
         self.is_connected.store(is_connected, Ordering::Release);
     }
 
-    /// A replica hangs on this node.
+    /// Registers an attached replica.
     pub fn add(&self, replica: Arc<Replica>) {
         let mut replicas = lock(&self.replicas);
         replicas.insert(replica.id, replica);
@@ -178,7 +175,7 @@ impl Replication {
         self.is_heard.store(true, Ordering::Release);
     }
 
-    /// It does not any more.
+    /// Unregisters a replica.
     pub fn remove(&self, id: u64) {
         let mut replicas = lock(&self.replicas);
         replicas.remove(&id);
@@ -186,24 +183,24 @@ impl Replication {
         *lock(&self.departed) = Some(Instant::now());
     }
 
-    /// Whether a replica or a former primary may soon ask for an older part of the stream.
+    /// Returns whether a replica or former primary may soon request a partial resync.
     pub fn expects_return(&self) -> bool {
         lock(&self.departed).is_some_and(|at| at.elapsed() < RETURN_TIME)
     }
 
-    /// Whether any replica hangs on this node.
+    /// Returns whether any replica is attached.
     #[inline]
     pub fn has_replicas(&self) -> bool {
         self.count.load(Ordering::Acquire) > 0
     }
 
-    /// Whether messages (PUBLISH) belong into the stream: a replica hangs on this node, or may come back for what it misses.
+    /// Returns whether PUBLISH must be propagated: a replica is attached, or may reconnect for a partial resync.
     #[inline]
     pub fn is_heard(&self) -> bool {
         self.is_heard.load(Ordering::Acquire)
     }
 
-    /// No replica has come for so long that none is expected.
+    /// Stops expecting disconnected replicas to reconnect.
     pub fn expect_nobody(&self) {
         self.is_heard.store(self.has_replicas(), Ordering::Release);
     }
@@ -213,14 +210,14 @@ impl Replication {
         lock(&self.replicas).values().cloned().collect()
     }
 
-    /// How many replicas have everything up to `offset`; `on_disk` = in their append-only files.
+    /// Counts the replicas that have acknowledged `offset`, or have fsynced it to their AOF if `on_disk`.
     pub fn count_acknowledged(&self, offset: u64, on_disk: bool) -> usize {
         let replicas = lock(&self.replicas);
         let has = |replica: &&Arc<Replica>| replica.has(offset, on_disk);
         replicas.values().filter(has).count()
     }
 
-    /// Counts the replicas that have answered within `max_lag_s`.
+    /// Counts the replicas whose lag is at most `max_lag_s` and caches the result.
     pub fn count_good(&self, max_lag_s: u32, now_ms: i64) -> usize {
         let replicas = lock(&self.replicas);
         let is_good = |replica: &&Arc<Replica>| replica.is_good(max_lag_s, now_ms);
@@ -229,7 +226,7 @@ impl Replication {
         good
     }
 
-    /// What [`Replication::count_good`] has found last.
+    /// Returns the last result of [`Replication::count_good`].
     #[inline]
     pub fn good(&self) -> usize {
         self.good.load(Ordering::Acquire)
@@ -240,36 +237,36 @@ impl Replication {
         self.waiting.load(Ordering::Acquire) > 0
     }
 
-    /// So many clients wait for acknowledgements.
+    /// Sets the number of clients that wait for acknowledgements.
     pub fn set_waiting(&self, count: usize) {
         self.waiting.store(count, Ordering::Release);
     }
 
-    /// How a replica that listens there stands, if there is one.
+    /// Returns the state of the replica at `host:port`, if any.
     pub fn find(&self, host: &str, port: u16) -> Option<ReplicaState> {
         failover::find(&self.replicas(), host, port)
     }
 
-    /// How a failover stands.
+    /// Returns the state of FAILOVER.
     pub fn failover(&self) -> Failover {
         lock(&self.failover).clone()
     }
 
-    /// A failover has come so far; returns how far it was. Only on the shard's thread, as the role.
+    /// Sets the FAILOVER state and returns the old one. Call only on the shard's thread.
     pub fn set_failover(&self, failover: Failover) -> Failover {
         let is_on = failover != Failover::None;
         self.is_failing_over.store(is_on, Ordering::Release);
         std::mem::replace(&mut lock(&self.failover), failover)
     }
 
-    /// Whether a failover is on its way: nothing may be added to the stream, nobody may begin to follow.
+    /// Returns whether a FAILOVER is in progress, during which the stream must not grow and no replica may attach.
     pub fn is_failing_over(&self) -> bool {
         self.is_failing_over.load(Ordering::Acquire)
     }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every change is one assignment.
+    // Every update is a single assignment, so poisoning is harmless.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -1,4 +1,4 @@
-//! A replica that hangs on this node.
+//! State of a replica attached to this node.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
@@ -7,27 +7,26 @@ use almandine_storage::rdb::Family;
 
 use crate::journal::Id;
 
-/// How far it has come; the words of INFO.
+/// The sync state of a replica, as in INFO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaState {
-    /// The copy has not begun.
+    /// Waiting for the snapshot to start.
     Waiting,
-    /// The copy is on its way.
+    /// Receiving the snapshot.
     Copying,
-    /// The stream flows.
+    /// Receiving the replication stream.
     Online,
 }
 
-/// See the module. Written by its link, read by INFO, ROLE, WAIT.
+/// An attached replica. Updated by its link; read by INFO, ROLE and WAIT.
 #[derive(Debug)]
 pub struct Replica {
-    /// The number of its connection.
+    /// Client ID of the connection.
     pub id: u64,
-    /// Its address.
     pub ip: String,
-    /// The port on which it listens; 0 = it has not said.
+    /// The announced listening port, or 0 if there is none.
     pub port: u16,
-    /// Its name in the cluster, if it has said one.
+    /// The announced cluster node ID, if any.
     pub node: Option<NodeId>,
     state: AtomicU8,
     acknowledged: AtomicU64,
@@ -38,29 +37,30 @@ pub struct Replica {
     is_detached: AtomicBool,
 }
 
-/// What a replica has said of itself before PSYNC.
+/// The options that a replica sent with REPLCONF before PSYNC.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Announced {
     /// `listening-port`
     pub port: u16,
-    /// `ip-address`; none = the one it came from.
+    /// `ip-address`, or `None` to use the peer address.
     pub ip: Option<String>,
-    /// `capa eof`: it finds the end of a copy of unknown length.
+    /// `capa eof`: supports an RDB payload of unknown length.
     pub finds_end: bool,
-    /// `capa psync2`: it takes another id with +CONTINUE.
+    /// `capa psync2`: accepts a new replication ID with +CONTINUE.
     pub takes_id: bool,
-    /// `node-id`: its name in the cluster.
+    /// `node-id`
     pub node: Option<NodeId>,
-    /// `rdb-only`: it wants a copy and nothing after it.
+    /// `rdb-only`: wants the snapshot without the stream.
     pub only_copy: bool,
-    /// `version`: it reads the files of Valkey 9 or later.
+    /// `version`: can load RDB files of Valkey 9 or later.
     pub reads_valkey: bool,
-    /// `capa rdb-redis`: it reads those of Redis as well. Only our nodes say so.
+    /// `capa rdb-redis`: can also load Redis RDB files. Sent only by Almandine.
     pub reads_redis: bool,
 }
 
 impl Announced {
-    /// Whose form its copy must have. Redis's where it reads both: it keeps the copy as a file, from which others may start.
+    /// Returns the RDB format to send. Prefers that of Redis if the replica loads both, because it keeps the file and
+    /// other servers may start from it.
     pub fn family(&self) -> Family {
         match self.reads_valkey && !self.reads_redis {
             true => Family::Valkey,
@@ -69,28 +69,26 @@ impl Announced {
     }
 }
 
-/// Where a replica wants to begin.
+/// The kind of sync that a replica requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
-    /// With a copy: SYNC, an old command that is answered by the copy alone.
+    /// Legacy SYNC, whose reply is just the snapshot.
     Plain,
-    /// With a copy: PSYNC.
+    /// PSYNC for a full resync.
     Copy,
-    /// Where it has stopped: it has the stream of this id up to the offset.
+    /// PSYNC for a partial resync from this replication ID and offset.
     At(Id, u64),
 }
 
-/// The connection of a client is that of a replica from now on. Left in the session by PSYNC.
+/// Stored in the session by PSYNC to turn the connection into a replica link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attachment {
-    /// What it has said of itself.
     pub announced: Announced,
-    /// Where it wants to begin.
     pub start: Start,
 }
 
 impl ReplicaState {
-    /// As INFO prints it.
+    /// Returns the state as shown by INFO.
     pub fn name(self) -> &'static str {
         match self {
             ReplicaState::Waiting => "wait_bgsave",
@@ -101,7 +99,6 @@ impl ReplicaState {
 }
 
 impl Replica {
-    /// A replica that has nothing yet.
     pub fn new(id: u64, ip: String, port: u16, node: Option<NodeId>) -> Self {
         Replica {
             id,
@@ -138,7 +135,6 @@ impl Replica {
         self.is_leaving.store(is_leaving, Ordering::Release);
     }
 
-    /// How far it has come.
     pub fn state(&self) -> ReplicaState {
         match self.state.load(Ordering::Acquire) {
             0 => ReplicaState::Waiting,
@@ -147,12 +143,11 @@ impl Replica {
         }
     }
 
-    /// It has come this far.
     pub fn enter(&self, state: ReplicaState) {
         self.state.store(state as u8, Ordering::Release);
     }
 
-    /// It has everything up to `offset`, and on its disk up to `synced`.
+    /// Records that the replica has reached `offset` and has fsynced up to `synced`.
     pub fn acknowledge(&self, offset: u64, synced: Option<u64>, now_ms: i64) {
         self.acknowledged.fetch_max(offset, Ordering::AcqRel);
         if let Some(synced) = synced {
@@ -161,29 +156,30 @@ impl Replica {
         self.hear(now_ms);
     }
 
-    /// As [`Replica::acknowledge`], by its own word: what it had when it came it may have in memory only.
+    /// Like [`Replica::acknowledge`], for an explicit ACK. The offset that a replica attaches with is not confirmed,
+    /// because that data may be only in its memory.
     pub fn confirm(&self, offset: u64, synced: Option<u64>, now_ms: i64) {
         self.acknowledge(offset, synced, now_ms);
         self.confirmed.fetch_max(offset, Ordering::AcqRel);
     }
 
-    /// The offset up to which it has said that it has everything; none before its stream flows.
+    /// Returns the explicitly acknowledged offset, or `None` until the replica is online.
     pub fn confirmed(&self) -> Option<u64> {
         let is_online = self.state() == ReplicaState::Online;
         is_online.then(|| self.confirmed.load(Ordering::Acquire))
     }
 
-    /// It has said something.
+    /// Records that data was received from the replica.
     pub fn hear(&self, now_ms: i64) {
         self.heard_ms.store(now_ms, Ordering::Release);
     }
 
-    /// The offset up to which it has everything.
+    /// Returns the offset that the replica has reached.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Acquire)
     }
 
-    /// Whether it has everything up to `offset`; `on_disk` = in its append-only file.
+    /// Returns whether the replica is online and has reached `offset`, or has fsynced it if `on_disk`.
     pub fn has(&self, offset: u64, on_disk: bool) -> bool {
         let mark = match on_disk {
             true => &self.synced,
@@ -192,12 +188,12 @@ impl Replica {
         self.state() == ReplicaState::Online && mark.load(Ordering::Acquire) >= offset
     }
 
-    /// Whether it says that it listens there.
+    /// Returns whether the replica announced this address.
     pub fn is_at(&self, host: &str, port: u16) -> bool {
         self.ip.eq_ignore_ascii_case(host) && self.port == port
     }
 
-    /// Seconds since it was heard last.
+    /// Returns the seconds since data was last received from the replica.
     pub fn lag_s(&self, now_ms: i64) -> i64 {
         match self.heard_ms.load(Ordering::Acquire) {
             0 => 0,
@@ -205,7 +201,7 @@ impl Replica {
         }
     }
 
-    /// When it was heard last, Unix time in milliseconds.
+    /// Returns the Unix time in milliseconds at which data was last received.
     pub fn heard_ms(&self) -> i64 {
         self.heard_ms.load(Ordering::Acquire)
     }

@@ -1,53 +1,50 @@
-//! The primary above, and how far the link to it has come.
+//! A replica's primary and the state of the link to it.
 
 use crate::process::progress::Progress;
 
-/// How far the link has come; the words of ROLE.
+/// The link state, as in ROLE.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkState {
     /// There is no connection.
     Connect,
-    /// It is being made.
+    /// The connection is being established.
     Connecting,
-    /// Both sides introduce themselves.
+    /// The replication handshake is in progress.
     Handshake,
     /// The node receives a snapshot, or the part of the stream that it has missed.
     Sync,
-    /// The stream flows.
+    /// The node is receiving the live replication stream.
     Connected,
 }
 
-/// What the primary has or says and this node cannot take: a key, a command.
+/// A key or command from the primary that this node cannot apply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Obstacle {
-    /// What, and why: the same each time that it is met.
+    /// A description that is the same on every attempt.
     pub what: String,
-    /// Where it was met: an offset of the stream, or of the copy.
+    /// The offset in the stream or the snapshot.
     pub place: String,
 }
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub struct Upstream {
-    /// As REPLICAOF named it.
+    /// The host as given to REPLICAOF.
     pub host: String,
-    /// Its port.
     pub port: u16,
-    /// How far the link has come.
     pub state: LinkState,
-    /// When something came from it, Unix time in milliseconds.
+    /// Time at which data was last received, in Unix milliseconds.
     pub heard_ms: i64,
-    /// Since when the link is down, or up.
+    /// Time at which the link last went up or down.
     pub since_ms: i64,
-    /// Time for which it was down before.
+    /// Total duration of past outages.
     pub down_ms: i64,
-    /// Bytes of the copy: all, where that is known, and those that are here.
+    /// Total size of the snapshot, if known, and bytes received.
     pub copy: (Option<u64>, u64),
-    /// Keys of the snapshot, while it is loaded.
+    /// Progress in keys while the snapshot is loading.
     pub keys: Option<Progress>,
-    /// Attempts to connect since the link was up, and all.
+    /// Connection attempts since the link was last up, and in total.
     pub attempts: (u64, u64),
-    /// Why the link is down, if that is a reason that lasts, and when the next attempt is made, Unix time in milliseconds.
+    /// A persistent error that keeps the link down, and the time of the next attempt in Unix milliseconds.
     pub failure: Option<(String, i64)>,
 }
 
@@ -58,7 +55,7 @@ impl std::fmt::Display for Obstacle {
 }
 
 impl LinkState {
-    /// As ROLE prints it.
+    /// Returns the state as shown by ROLE.
     pub fn name(self) -> &'static str {
         match self {
             LinkState::Connect => "connect",
@@ -71,7 +68,7 @@ impl LinkState {
 }
 
 impl Upstream {
-    /// The host of a primary that is not known yet: there is nobody to connect to.
+    /// Placeholder host while the primary is unknown; no connection is attempted.
     pub const UNKNOWN: &'static str = "";
 
     pub(super) fn new(host: &str, port: u16, now_ms: i64) -> Self {
@@ -89,7 +86,7 @@ impl Upstream {
         }
     }
 
-    /// Whether REPLICAOF has named it so.
+    /// Returns whether the primary was configured with this address.
     pub fn is_at(&self, host: &str, port: u16) -> bool {
         self.host.eq_ignore_ascii_case(host) && self.port == port
     }

@@ -1,4 +1,4 @@
-//! INFO clients: who is connected, and who waits for what.
+//! INFO clients.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,33 +6,30 @@ use super::Source;
 use super::fields::Fields;
 use crate::clients::Client;
 
-/// See the module.
 #[derive(Debug, Clone, Default)]
 pub struct Clients {
-    /// Connections.
     pub connected: u64,
-    /// How many there may be.
+    /// `maxclients`.
     pub limit: u64,
-    /// Bytes of the longest request that is not whole yet.
+    /// Size of the largest query buffer.
     pub longest_input: u64,
-    /// Bytes of the most replies that one has not read yet.
+    /// Size of the largest output buffer.
     pub longest_output: u64,
-    /// Those in blocking commands, or paused.
+    /// Clients that are blocked or paused.
     pub blocked: u64,
     /// CLIENT TRACKING.
     pub tracking: u64,
-    /// Those that listen to channels.
+    /// Clients with subscriptions.
     pub listening: u64,
-    /// WATCH: clients, and keys.
+    /// Number of watching clients and of watched keys.
     pub watching: (u64, u64),
-    /// Of those that are blocked, those that wait for a certain time at most.
+    /// Clients blocked with a timeout.
     pub with_deadline: u64,
-    /// Keys for which clients wait.
+    /// Keys that have blocked clients.
     pub awaited_keys: u64,
 }
 
 impl Clients {
-    /// How it is now.
     pub fn take(source: &Source<'_>) -> Clients {
         let (node, others) = (source.shared.node, source.others);
         let all = node.clients.all();
@@ -57,7 +54,7 @@ impl Clients {
         }
     }
 
-    /// As INFO shows them.
+    /// Writes the INFO fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         to.numbers(&[
             ("connected_clients", self.connected),

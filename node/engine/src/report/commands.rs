@@ -1,5 +1,4 @@
-//! What each command has done and how long it took, errors, and what was slow: INFO commandstats, latencystats, errorstats;
-//! LATENCY, SLOWLOG.
+//! INFO commandstats, latencystats and errorstats, and summaries of LATENCY and SLOWLOG.
 
 use almandine_catalog::CommandId;
 
@@ -9,77 +8,69 @@ use crate::stats::commandlog::{Entry, Kind};
 use crate::stats::commands::Distribution;
 use crate::stats::errors::ErrorStats;
 
-/// Entries of SLOWLOG that a report has.
+/// Maximum number of slow log entries in a report.
 const SLOW_MAX: usize = 10;
 
-/// The commands that were asked for, in the order of the table.
+/// Statistics of the commands that have been used, in command table order.
 #[derive(Debug, Clone, Default)]
 pub struct Commands(pub Vec<Asked>);
 
-/// See [`Commands`].
+/// Statistics of one command.
 #[derive(Debug, Clone, Copy)]
 pub struct Asked {
-    /// Its name.
     pub name: &'static str,
-    /// How often it ran.
     pub calls: u64,
-    /// Time of all calls, microseconds.
+    /// Total execution time.
     pub micros: u64,
-    /// Mean time of a call, microseconds.
+    /// Mean execution time.
     pub micros_each: f64,
-    /// How often it was refused before it ran.
+    /// Calls rejected before execution.
     pub rejected: u64,
-    /// How often it answered with an error.
+    /// Calls that returned an error.
     pub failed: u64,
 }
 
-/// Commands of which single times are kept; empty without `latency-tracking`.
+/// Per-command latency distributions; empty without `latency-tracking`.
 #[derive(Debug, Clone, Default)]
 pub struct Latencies(pub Vec<Latency>);
 
-/// See [`Latencies`].
+/// The latency distribution of one command.
 #[derive(Debug, Clone)]
 pub struct Latency {
-    /// Of the command.
     pub name: &'static str,
-    /// Calls, and the time of all, microseconds.
+    /// Number of calls and their total time in microseconds.
     pub total: (u64, u64),
-    /// Those of `latency-tracking-info-percentiles`, and their times, microseconds.
+    /// Each of `latency-tracking-info-percentiles` with its latency in microseconds.
     pub percentiles: Vec<(f64, f64)>,
-    /// How the times are distributed.
     pub distribution: Distribution,
 }
 
-/// Error replies, by their code words.
+/// Error reply counts by error code.
 #[derive(Debug, Clone, Default)]
 pub struct Errors(pub ErrorStats);
 
-/// What took long, by its name: the last of each.
+/// The latest spike of each latency event.
 #[derive(Debug, Clone, Default)]
 pub struct Events(pub Vec<Event>);
 
-/// See [`Events`].
+/// A latency spike.
 #[derive(Debug, Clone, Copy)]
 pub struct Event {
-    /// Its name.
     pub name: &'static str,
     /// Unix time in seconds.
     pub time_s: i64,
-    /// How long it took.
     pub took_ms: u64,
 }
 
 /// SLOWLOG.
 #[derive(Debug, Clone, Default)]
 pub struct SlowLog {
-    /// How many entries it has.
     pub len: u64,
-    /// The newest ones, newest first.
+    /// The most recent entries, newest first.
     pub newest: Vec<Entry>,
 }
 
 impl Commands {
-    /// How it is now.
     pub fn take(source: &Source<'_>) -> Commands {
         let rows = source
             .stats
@@ -98,7 +89,7 @@ impl Commands {
         Commands(asked.collect())
     }
 
-    /// As INFO shows them.
+    /// Writes the INFO fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         for asked in &self.0 {
             let text = format_args!(
@@ -111,7 +102,6 @@ impl Commands {
 }
 
 impl Latencies {
-    /// How it is now.
     pub fn take(source: &Source<'_>) -> Latencies {
         let params = source.shared.params;
         if !params.latency_tracking {
@@ -136,7 +126,7 @@ impl Latencies {
         Latencies(source.stats.index.ids().filter_map(of).collect())
     }
 
-    /// As INFO shows them.
+    /// Writes the INFO fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         for latency in &self.0 {
             let times = latency.percentiles.iter();
@@ -149,7 +139,7 @@ impl Latencies {
 }
 
 impl Errors {
-    /// How it is now. Requests that could not be parsed were answered by the connections, with the word ERR.
+    /// Collects the counts. Protocol errors, which the connections reply to directly, are added under ERR.
     pub fn take(source: &Source<'_>) -> Errors {
         let traffic = source.shared.node.traffic.totals();
         let unparsed = traffic.since(source.stats.zero.traffic).protocol_errors;
@@ -160,7 +150,7 @@ impl Errors {
         Errors(errors)
     }
 
-    /// As INFO shows them.
+    /// Writes the INFO fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         for (code, count) in self.0.iter() {
             let count = format_args!("count={count}");
@@ -170,7 +160,6 @@ impl Errors {
 }
 
 impl Events {
-    /// How it is now.
     pub fn take(source: &Source<'_>) -> Events {
         let events = source.stats.latency.events().filter_map(|(name, series)| {
             let last = series.samples().next_back()?;
@@ -185,7 +174,6 @@ impl Events {
 }
 
 impl SlowLog {
-    /// How it is now.
     pub fn take(source: &Source<'_>) -> SlowLog {
         let entries = source.stats.log.entries(Kind::Slow);
         SlowLog {

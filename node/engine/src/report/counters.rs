@@ -1,4 +1,4 @@
-//! INFO stats: what was counted since the start, or since CONFIG RESETSTAT.
+//! INFO stats: counters since startup or the last CONFIG RESETSTAT.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,61 +14,52 @@ use crate::stats::rates::Rates;
 use crate::stats::traffic::Totals;
 use crate::stats::{self, Stats};
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub struct Counters {
     /// Bytes and connections.
     pub traffic: Totals,
-    /// Commands that have run.
+    /// Commands executed.
     pub commands: u64,
-    /// What they took, microseconds.
+    /// Total command execution time.
     pub commands_micros: u64,
-    /// What happens per second.
     pub rates: Rates,
-    /// Between this node and others.
     pub replication: Replicated,
-    /// Keys and lookups.
     pub keyspace: stats::Keyspace,
-    /// For how long memory is above its limit, milliseconds.
+    /// Time for which memory has currently been over `maxmemory`.
     pub excess_ms: u64,
-    /// Of some keys with a time to live, those whose time is up, percent.
+    /// Percentage of sampled keys with a TTL that have already expired.
     pub stale: f64,
     /// Keys that are never evicted.
     pub blessed: u64,
     /// Connections closed for `maxmemory-clients`.
     pub evicted_clients: u64,
-    /// Scripts that had to make room for others.
+    /// Scripts evicted from the script cache.
     pub evicted_scripts: u64,
-    /// Channels, patterns and shard channels that somebody listens to.
+    /// Number of active channels, patterns and shard channels.
     pub channels: [u64; 3],
-    /// CLIENT TRACKING: keys, clients of each, prefixes.
+    /// CLIENT TRACKING: number of keys, (key, client) pairs and prefixes.
     pub tracked: [u64; 3],
     /// Error replies.
     pub errors: u64,
-    /// What was refused to users.
     pub denied: Denied,
     /// Batches that the shards have run.
     pub batches: Batches,
-    /// Of a node with several shards.
+    /// `None` on a single-shard node.
     pub shards: Option<Shards>,
 }
 
-/// How often users were refused something, by what they may not.
+/// ACL denials by reason.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Denied {
     /// AUTH with a wrong name or password.
     pub log_ins: u64,
-    /// Commands.
     pub commands: u64,
-    /// Keys.
     pub keys: u64,
-    /// Channels.
     pub channels: u64,
-    /// Databases.
     pub databases: u64,
 }
 
-/// How often replicas were brought up to date, and how; bytes of streams.
+/// Resync and replication traffic counters.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Replicated {
     /// `sync_full`
@@ -77,27 +68,25 @@ pub struct Replicated {
     pub partial: u64,
     /// `sync_partial_err`
     pub refused: u64,
-    /// Requests of the primary's stream that were refused.
+    /// Commands from the primary that returned an error.
     pub unexpected: u64,
-    /// Bytes that came from the primary.
+    /// Bytes received from the primary.
     pub received: u64,
-    /// Bytes that went to replicas.
+    /// Bytes sent to replicas.
     pub sent: u64,
 }
 
-/// See [`Counters::shards`].
+/// Counters of a multi-shard node.
 #[derive(Debug, Clone, Copy)]
 pub struct Shards {
-    /// How many there are.
     pub count: u64,
-    /// How often the slots were divided among them.
+    /// Number of times that the slots were distributed over the shards.
     pub spread: u64,
-    /// Batches that others than the first have run.
+    /// Batches run by shards other than the first.
     pub batches_of_others: u64,
 }
 
 impl Counters {
-    /// How it is now.
     pub fn take(source: &mut Source<'_>) -> Counters {
         source.stats.gather(source.dbs);
         let stale = stale_percentage(source);
@@ -133,7 +122,7 @@ impl Counters {
         }
     }
 
-    /// As INFO shows them.
+    /// Writes the INFO fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         self.rates(to);
         self.keys(to);
@@ -145,7 +134,7 @@ impl Counters {
         ]);
         defragmentation(to);
         self.replies(to);
-        // A turn of the loop is a batch here: the shard is called, it has no loop of its own.
+        // A shard has no event loop, so one batch is reported as one cycle.
         to.numbers(&[
             ("eventloop_cycles", self.batches.count),
             ("eventloop_duration_sum", self.batches.micros()),
@@ -293,7 +282,7 @@ impl Shards {
     }
 }
 
-/// How many of some keys with a time to live are over and not yet removed.
+/// Estimates the percentage of keys with a TTL that have expired but are not deleted yet.
 fn stale_percentage(source: &mut Source<'_>) -> f64 {
     let (mut over, mut seen) = (0u32, 0u32);
     for db in source.dbs.iter() {
@@ -305,7 +294,7 @@ fn stale_percentage(source: &mut Source<'_>) -> f64 {
     f64::from(over) * 100.0 / f64::from(seen.max(1))
 }
 
-/// This process neither forks nor moves memory about.
+/// Writes zeros for the fork and defragmentation fields, since Almandine does neither.
 fn defragmentation(to: &mut dyn Fields) {
     for name in [
         "latest_fork_usec",

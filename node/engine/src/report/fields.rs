@@ -1,30 +1,29 @@
-//! A section as names and values, in the order of INFO.
+//! A report section as a sequence of named fields, in INFO order.
 
 use std::fmt;
 
-/// Where the fields of a section go.
+/// A sink for the fields of a section.
 pub trait Fields {
-    /// The next one.
+    /// Writes one field.
     fn field(&mut self, name: &str, value: Value<'_>);
 
-    /// A whole number.
+    /// Writes an integer field.
     fn number(&mut self, name: &str, value: u64) {
         self.field(name, Value::Count(value));
     }
 
-    /// Several of them.
+    /// Writes several integer fields.
     fn numbers(&mut self, fields: &[(&str, u64)]) {
         for (name, value) in fields {
             self.number(name, *value);
         }
     }
 
-    /// Words.
     fn text(&mut self, name: &str, value: &str) {
         self.field(name, Value::Text(value));
     }
 
-    /// A size twice: in bytes and for people.
+    /// Writes a size in bytes, followed by its `_human` field.
     fn size(&mut self, name: &str, bytes: u64) {
         self.number(name, bytes);
         self.text(&format!("{name}_human"), &human(bytes));
@@ -34,26 +33,23 @@ pub trait Fields {
 /// The value of a field.
 #[derive(Debug, Clone, Copy)]
 pub enum Value<'a> {
-    /// A whole number.
     Count(u64),
-    /// One that may be negative.
     Integer(i64),
-    /// With two digits behind the point.
+    /// Printed with two decimals.
     Ratio(f64),
-    /// The same with a sign behind it.
+    /// Printed with two decimals and a percent sign.
     Percentage(f64),
-    /// To the microsecond.
+    /// Printed with microsecond precision.
     Seconds(f64),
-    /// Whether something went well: `ok` or `err`.
+    /// Printed as `ok` or `err`.
     Status(bool),
-    /// Words.
     Text(&'a str),
-    /// Words that were put together.
+    /// Lazily formatted text.
     Composed(fmt::Arguments<'a>),
 }
 
 impl Value<'_> {
-    /// As a number; words are none.
+    /// Returns the numeric value, or `None` for text.
     pub fn as_number(self) -> Option<f64> {
         match self {
             Value::Count(number) => Some(number as f64),
@@ -82,7 +78,7 @@ impl fmt::Display for Value<'_> {
     }
 }
 
-/// A size as people read it: `1.50M`.
+/// Formats a size in human-readable form, such as `1.50M`.
 pub fn human(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["K", "M", "G", "T", "P", "E"];
     if bytes < 1024 {

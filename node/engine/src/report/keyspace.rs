@@ -1,4 +1,4 @@
-//! INFO keyspace: how many keys there are, and how long they live.
+//! INFO keyspace: key counts and TTLs.
 
 use almandine_storage::{Db, Rng};
 
@@ -6,30 +6,27 @@ use super::Source;
 use super::fields::{Fields, Value};
 use crate::cluster::spread::Holding;
 
-/// Keys with a time to live that are looked at in a database for estimates.
+/// Number of keys with a TTL sampled per database.
 const TTL_SAMPLES: usize = 32;
 
-/// The databases that have keys, by number.
+/// The non-empty databases, in order.
 #[derive(Debug, Clone, Default)]
 pub struct Keyspace(pub Vec<Database>);
 
-/// See [`Keyspace`].
+/// Statistics of one database.
 #[derive(Debug, Clone, Copy)]
 pub struct Database {
-    /// Its number.
     pub number: usize,
-    /// Keys.
     pub keys: u64,
-    /// Those of them with a time to live.
+    /// Keys with a TTL.
     pub expires: u64,
-    /// Mean time that some of these have left, milliseconds.
+    /// Mean remaining TTL, estimated from a sample.
     pub mean_ttl_ms: i64,
-    /// Hashes with fields that have a time to live.
+    /// Hashes that have fields with a TTL.
     pub timed_keys: u64,
 }
 
 impl Keyspace {
-    /// How it is now.
     pub fn take(source: &mut Source<'_>) -> Keyspace {
         let mut databases = Vec::new();
         for number in 0..source.dbs.count() {
@@ -47,7 +44,7 @@ impl Keyspace {
         Keyspace(databases)
     }
 
-    /// As INFO shows them.
+    /// Writes the INFO fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         for db in &self.0 {
             let text = format_args!(
@@ -72,7 +69,7 @@ impl std::ops::Sub for Holding {
     }
 }
 
-/// The mean time to live of some keys, milliseconds; as in Redis, an estimate.
+/// Estimates the mean TTL in milliseconds from a sample, as Redis does.
 fn mean_ttl(db: &Db, rng: &mut Rng, now_ms: i64) -> i64 {
     let left = sampled_ends(db, rng).map(|at| (at - now_ms).max(0));
     let (sum, count) = left.fold((0i128, 0), |(sum, count), ttl| {
@@ -81,12 +78,12 @@ fn mean_ttl(db: &Db, rng: &mut Rng, now_ms: i64) -> i64 {
     i64::try_from(sum / count.max(1)).unwrap_or(i64::MAX)
 }
 
-/// When the time of some keys is up, Unix time in milliseconds; one key may be drawn twice.
+/// Samples expiry times in Unix milliseconds, with replacement.
 pub(super) fn sampled_ends(db: &Db, rng: &mut Rng) -> impl Iterator<Item = i64> {
     std::iter::from_fn(|| db.candidate(rng, true)?.expire_at()).take(TTL_SAMPLES)
 }
 
-/// What all shards together hold of a database.
+/// Returns the size of a database summed over all shards.
 pub(super) fn held(source: &Source<'_>, number: usize) -> Holding {
     let first = Holding::of(&source.dbs[number]);
     match number {

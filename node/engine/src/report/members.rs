@@ -1,4 +1,4 @@
-//! Who is in the cluster, who leads, who follows how far behind, and what the bus has dropped.
+//! Cluster membership, roles, replication lag and bus drop counters.
 
 use std::sync::atomic::Ordering;
 
@@ -12,39 +12,38 @@ use super::fields::Fields;
 use crate::cluster::bus_counters::Fault;
 use crate::cluster::{ClusterView, Failovers, Heard};
 
-/// As this node sees it.
+/// The cluster's members as seen by this node.
 #[derive(Debug, Clone)]
 pub struct Members {
     /// This node.
     pub myself: NodeId,
-    /// Whether it may act as a primary, should it be one.
+    /// Whether this node may act as primary if it has that role.
     pub may_lead: bool,
-    /// Whether it hears most of the voters.
+    /// Whether a majority of the voters is reachable.
     pub hears_majority: bool,
     /// The state of the quorum and of this node's shard.
     pub availability: Availability,
-    /// Whether it is a replica of a durable shard that is not in the in-sync set.
+    /// Whether this node is a replica in a durable shard and is not in the in-sync set.
     pub is_out_of_sync: bool,
-    /// `cluster_state`: whether this node serves what it has.
+    /// Whether `cluster_state` is `ok`.
     pub is_up: bool,
-    /// The numbers of CLUSTER INFO, by their names.
+    /// The numeric fields of CLUSTER INFO.
     pub figures: Vec<(String, u64)>,
-    /// Those who hold data, by shard.
+    /// Data nodes by shard.
     pub shards: Vec<Group>,
-    /// Those who only vote.
+    /// Nodes that vote but hold no data.
     pub witnesses: Vec<Member>,
-    /// What was heard of since this node started.
+    /// Failovers observed since this node started.
     pub failovers: Failovers,
 }
 
 /// A shard of the cluster.
 #[derive(Debug, Clone)]
 pub struct Group {
-    /// Its name.
     pub id: ShardId,
-    /// Slots that it has.
+    /// Number of slots owned.
     pub slots: u64,
-    /// Rises with every change of its primary.
+    /// Increases with every change of primary.
     pub epoch: u64,
     /// The primary first.
     pub members: Vec<Member>,
@@ -53,22 +52,20 @@ pub struct Group {
 /// A node of the cluster.
 #[derive(Debug, Clone)]
 pub struct Member {
-    /// Its name.
     pub id: NodeId,
-    /// Where it is.
     pub address: Address,
-    /// What is thought of it.
+    /// The failure detector's verdict.
     pub verdict: Verdict,
-    /// Bytes of its shard's stream that it has, as it has said last; none = nothing was heard.
+    /// The last reported replication offset, if any.
     pub offset: Option<u64>,
-    /// Whether the shard waits for what it acknowledges.
+    /// Whether the member is in its shard's in-sync set.
     pub is_in_sync: bool,
 }
 
-/// What was dropped of what nodes say to each other.
+/// Cluster bus and pub/sub relay counters.
 #[derive(Debug, Clone)]
 pub struct Bus {
-    /// How much, by reason.
+    /// Drop counts by reason.
     pub dropped: [(Fault, u64); Fault::ALL.len()],
     /// Pub/sub bytes that wait for other nodes.
     pub pubsub_queued_bytes: u64,
@@ -77,7 +74,7 @@ pub struct Bus {
 }
 
 impl Members {
-    /// How it is now; none = the node stands alone.
+    /// Collects the section, or returns `None` on a standalone node.
     pub fn take(shared: Shared<'_>) -> Option<Members> {
         let (node, cluster_view) = (shared.node, shared.cluster_view?);
         let cluster = node.cluster.as_ref()?;
@@ -121,7 +118,7 @@ impl Members {
         self.failovers.last.iter()
     }
 
-    /// Where a node is, if it is still a member.
+    /// Returns the address of `node` if it is still a member.
     pub fn address(&self, node: NodeId) -> Option<&Address> {
         let data = self.shards.iter().flat_map(|group| &group.members);
         let mut all = data.chain(&self.witnesses);
@@ -146,7 +143,7 @@ impl Group {
         }
     }
 
-    /// How many bytes a member lacks of what the primary has, as far as both have said so.
+    /// Returns the lag of `member` in bytes, if both it and the primary have reported an offset.
     pub fn lag(&self, member: &Member) -> Option<u64> {
         let primary = self.members.first()?.offset?;
         Some(primary.saturating_sub(member.offset?))
@@ -162,7 +159,7 @@ impl Member {
         heard: &Heard,
     ) -> Member {
         let peer = heard.peers.get(&id);
-        // Nobody suspects itself.
+        // A node never suspects itself.
         let verdict = peer.filter(|_| id != cluster_view.myself);
         Member {
             id,
@@ -175,7 +172,7 @@ impl Member {
 }
 
 impl Bus {
-    /// How it is now; none = the node stands alone.
+    /// Collects the section, or returns `None` on a standalone node.
     pub fn take(shared: Shared<'_>) -> Option<Bus> {
         let cluster = shared.node.cluster.as_ref()?;
         let dropped = Fault::ALL.map(|(fault, _)| (fault, cluster.bus.dropped(fault)));
@@ -186,7 +183,7 @@ impl Bus {
         })
     }
 
-    /// As INFO shows them: in all, and by reason. Redis has no such fields.
+    /// Writes the INFO fields: the total and the count per reason. Redis has no such fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         to.number("cluster_pubsub_queued_bytes", self.pubsub_queued_bytes);
         to.number("cluster_pubsub_dropped", self.pubsub_dropped);
@@ -200,7 +197,7 @@ impl Bus {
     }
 }
 
-/// A reason in one word.
+/// Returns the name of `reason` in INFO fields and metric labels.
 pub fn name(fault: Fault) -> String {
     format!("{fault:?}").to_ascii_lowercase()
 }

@@ -1,67 +1,63 @@
-//! Where the memory goes: INFO memory, MEMORY STATS, MEMORY DOCTOR.
+//! Memory usage for INFO memory, MEMORY STATS and MEMORY DOCTOR.
 
 use super::fields::{Fields, Value, human};
 use super::{Source, keyspace};
 use crate::cluster::spread::Holding;
 use crate::stats::process;
 
-/// See the module. Sizes are in bytes.
+/// A breakdown of memory usage. Sizes are in bytes.
 #[derive(Debug, Clone, Default)]
 pub struct Memory {
-    /// Asked of the allocator.
+    /// Total requested from the allocator.
     pub used: u64,
-    /// The most that ever was.
+    /// Highest value of `used`.
     pub peak: u64,
-    /// When that was, Unix time in seconds.
+    /// Time of the peak in Unix seconds.
     pub peak_time_s: i64,
-    /// Before the first client came.
+    /// Usage before the first client connected.
     pub startup: u64,
-    /// Of the process in real memory.
+    /// Resident set size.
     pub resident: u64,
     /// Held by connections.
     pub clients: u64,
-    /// How many connections.
     pub client_count: u64,
-    /// Numbers of the databases that have keys, and the sizes of their tables.
+    /// Index and hash table size of each non-empty database.
     pub tables: Vec<(usize, u64)>,
     /// Keys in all databases.
     pub keys: u64,
-    /// Of the replication stream.
+    /// Size of the replication backlog.
     pub backlog: u64,
-    /// What the append-only file has not got yet.
+    /// Bytes pending for the AOF.
     pub unwritten: u64,
-    /// What `maxmemory` does not count.
+    /// Bytes exempt from `maxmemory`.
     pub uncounted: u64,
-    /// Of scripts, and of functions.
     pub scripts: Programs,
     pub functions: Programs,
-    /// Libraries of functions.
+    /// Number of function libraries.
     pub libraries: u64,
-    /// Of the machine; 0 = the system does not tell.
+    /// Physical memory of the host, or 0 if unknown.
     pub machine: u64,
-    /// `maxmemory`; 0 = none.
+    /// `maxmemory`; 0 means no limit.
     pub limit: u64,
     /// `maxmemory-policy`.
     pub policy: String,
     /// Name and version of the allocator.
     pub allocator: String,
-    /// Values that wait to be freed by another thread, and those that were.
+    /// Number of objects pending lazy free, and number already freed.
     pub lazily_freed: (u64, u64),
 }
 
-/// What programs of one kind hold.
+/// Memory used by either scripts or functions.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Programs {
-    /// How many.
     pub count: u64,
-    /// Their code.
+    /// Size of the source code.
     pub code: u64,
-    /// Lua's own memory.
+    /// Memory of the Lua VM.
     pub machine: u64,
 }
 
 impl Memory {
-    /// How it is now.
     pub fn take(source: &mut Source<'_>) -> Memory {
         let (node, params) = (source.shared.node, source.shared.params);
         let (used, exempt) = node.journal.used_and_exempt();
@@ -117,47 +113,47 @@ impl Memory {
         }
     }
 
-    /// All tables.
+    /// Returns the total size of the hash tables.
     pub fn tables(&self) -> u64 {
         self.tables.iter().map(|(_, bytes)| bytes).sum()
     }
 
-    /// What is no data.
+    /// Returns the bytes used for anything but the dataset.
     pub fn overhead(&self) -> u64 {
         self.startup + self.clients + self.tables() + self.backlog + self.unwritten
     }
 
-    /// What is data.
+    /// Returns the bytes used by the dataset.
     pub fn dataset(&self) -> u64 {
         self.used.saturating_sub(self.overhead())
     }
 
-    /// What has come since the start.
+    /// Returns the usage above the startup baseline, at least 1.
     pub fn net(&self) -> u64 {
         self.used.saturating_sub(self.startup).max(1)
     }
 
-    /// Data, of what has come since the start.
+    /// Returns the dataset as a percentage of [`Memory::net`].
     pub fn dataset_percentage(&self) -> f64 {
         self.dataset() as f64 * 100.0 / self.net() as f64
     }
 
-    /// What is used, of the most that ever was.
+    /// Returns the current usage as a percentage of the peak.
     pub fn peak_percentage(&self) -> f64 {
         self.used as f64 * 100.0 / self.peak.max(1) as f64
     }
 
-    /// Real memory for each byte used.
+    /// Returns the ratio of RSS to used memory.
     pub fn fragmentation(&self) -> f64 {
         self.resident as f64 / self.used.max(1) as f64
     }
 
-    /// Real memory beyond what is used; negative while untouched pages are missing.
+    /// Returns RSS minus used memory, which is negative while allocated pages are untouched.
     pub fn fragmentation_bytes(&self) -> i64 {
         self.resident as i64 - self.used as i64
     }
 
-    /// As INFO shows them.
+    /// Writes the INFO fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         to.size("used_memory", self.used);
         to.size("used_memory_rss", self.resident);
@@ -224,7 +220,8 @@ impl Memory {
         to.size("used_memory_scripts", scripts.code + functions.code);
     }
 
-    /// The allocator does not tell what it holds, so the whole difference to real memory stands in the last two.
+    /// Writes the fragmentation fields. There are no allocator statistics, so the entire difference from RSS goes into
+    /// `mem_fragmentation_*`.
     fn ratio_fields(&self, to: &mut dyn Fields) {
         for name in ["allocator_frag", "allocator_rss", "rss_overhead"] {
             to.field(&format!("{name}_ratio"), Value::Ratio(1.0));

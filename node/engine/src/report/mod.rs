@@ -1,14 +1,14 @@
-//! What the node tells of itself, as plain data: sections, gathered in one place from all shards and from what all threads share.
+//! Node state as plain data, in sections collected from the shards and from shared state.
 //!
 //! ```text
-//!   Source  the first shard, lent ──▶ clients.rs  memory.rs  counters.rs  commands.rs  keyspace.rs ─┐
-//!   Shared  what any thread may see ─▶ server.rs  persistence.rs  replication.rs  members.rs ... ───┤
-//!                                                                                                   ▼
-//!                             INFO, MEMORY ◀── fields.rs: names and values in the order of INFO ── a section
-//!                             metrics, page ◀──────────────────────── monitoring/ ──────────────────┘
+//!   Source  the first shard, borrowed ─▶ clients.rs  memory.rs  counters.rs  commands.rs  keyspace.rs ─┐
+//!   Shared  readable on any thread ────▶ server.rs  persistence.rs  replication.rs  members.rs ... ────┤
+//!                                                                                                      ▼
+//!                                INFO, MEMORY ◀── fields.rs: names and values in the order of INFO ── a section
+//!                                metrics, page ◀──────────────────────── monitoring/ ──────────────────┘
 //! ```
 //!
-//! A section is taken when it is asked for, and does not change any more.
+//! A section is an immutable snapshot, collected on demand.
 
 pub mod clients;
 pub mod commands;
@@ -47,38 +47,31 @@ use crate::scripting::Scripting;
 use crate::stats::Stats;
 use crate::stats::process::CpuTime;
 
-/// What any thread may look at.
+/// Report inputs that any thread can read.
 #[derive(Clone, Copy)]
 pub struct Shared<'a> {
-    /// The node.
     pub node: &'a Node,
-    /// The parameters in force.
     pub params: &'a Params,
-    /// The cluster, if it is in one.
+    /// `None` on a standalone node.
     pub cluster_view: Option<&'a ClusterView>,
 }
 
-/// The first shard, and all else from which a section may be taken.
+/// Report inputs that are available only on the first shard's thread.
 pub struct Source<'a> {
-    /// What any thread may look at.
     pub shared: Shared<'a>,
-    /// All databases, or those of its slots.
+    /// The first shard's databases, which hold only its slots.
     pub dbs: &'a mut Databases,
-    /// Changes of keys since the start.
+    /// Keyspace changes since startup.
     pub changes: u64,
-    /// For samples.
     pub rng: &'a mut Rng,
-    /// What clients are in the middle of.
     pub others: &'a OtherClients,
-    /// Scripts and functions.
     pub scripting: &'a mut Scripting,
-    /// What is counted.
     pub stats: &'a mut Stats,
     /// Unix time in milliseconds.
     pub now_ms: i64,
 }
 
-/// All that only the thread of the first shard knows, at one moment.
+/// The sections collected on the first shard's thread.
 #[derive(Debug, Clone)]
 pub struct ShardReport {
     /// INFO clients.
@@ -89,7 +82,7 @@ pub struct ShardReport {
     pub counters: Counters,
     /// INFO commandstats.
     pub commands: Commands,
-    /// INFO latencystats, LATENCY HISTOGRAM; none if nobody asked for it.
+    /// INFO latencystats and LATENCY HISTOGRAM; present only with [`Detail::Latencies`].
     pub latencies: Option<Latencies>,
     /// INFO errorstats.
     pub errors: Errors,
@@ -99,11 +92,11 @@ pub struct ShardReport {
     pub events: Events,
     /// SLOWLOG.
     pub slow: SlowLog,
-    /// What its thread has used.
+    /// CPU time of the shard's thread.
     pub thread: Option<CpuTime>,
 }
 
-/// All that any thread may know, at one moment.
+/// The sections that any thread can collect.
 #[derive(Debug, Clone)]
 pub struct NodeReport {
     /// INFO server.
@@ -112,33 +105,29 @@ pub struct NodeReport {
     pub persistence: Persistence,
     /// INFO replication.
     pub replication: Replication,
-    /// Of the whole process.
+    /// CPU time of the process.
     pub cpu: CpuTime,
-    /// INFO cluster; none = the node stands alone.
+    /// INFO cluster; `None` on a standalone node.
     pub bus: Option<Bus>,
-    /// Who is in the cluster; none = the node stands alone.
+    /// Cluster membership; `None` on a standalone node.
     pub members: Option<Members>,
     /// Why the node cannot serve.
     pub impairment: Option<Impairment>,
-    /// Whether only a restart may help.
+    /// Whether a command thread has stalled for so long that the node should be restarted.
     pub is_stuck: bool,
-    /// How far what it writes is safe.
+    /// Journal watermarks.
     pub progress: Progress,
-    /// The parameters in force.
     pub params: Arc<Params>,
 }
 
-/// Whether a report costs more, for distributions of times.
+/// Whether a report includes latency distributions, which are expensive to collect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// It does not.
     Plain,
-    /// It has them.
     Latencies,
 }
 
 impl ShardReport {
-    /// How it is now.
     pub fn take(source: &mut Source<'_>, detail: Detail) -> ShardReport {
         ShardReport {
             clients: Clients::take(source),
@@ -156,7 +145,6 @@ impl ShardReport {
 }
 
 impl NodeReport {
-    /// How it is now.
     pub fn take(node: &Node) -> NodeReport {
         let params = node.params();
         let cluster_view: Option<Arc<ClusterView>> =

@@ -5,21 +5,19 @@ use super::fields::{Fields, Value};
 use crate::node::saving::{Job, Stage, State};
 use crate::process::moment::now_ms;
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub struct Persistence {
-    /// Whether the node reads its files.
+    /// Whether the dataset is being loaded from disk.
     pub is_loading: bool,
-    /// What is known of the files.
     pub state: State,
-    /// Changes of keys that no snapshot has.
+    /// Keyspace changes since the last snapshot.
     pub unsaved: u64,
-    /// Bytes that the append-only file has not got yet.
+    /// Bytes pending for the AOF.
     pub unwritten: u64,
 }
 
 impl Persistence {
-    /// How it is now, after so many changes of keys since the start.
+    /// Collects the section. `changes` is the number of keyspace changes since startup.
     pub fn take(shared: Shared<'_>, changes: u64) -> Persistence {
         let saving = &shared.node.saving;
         let state = saving.lock().clone();
@@ -31,7 +29,7 @@ impl Persistence {
         }
     }
 
-    /// As INFO shows them.
+    /// Writes the INFO fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         let State {
             snapshot,
@@ -42,7 +40,7 @@ impl Persistence {
         to.numbers(&[
             ("loading", u64::from(self.is_loading)),
             ("async_loading", 0),
-            // There is no copy of the memory that a child would keep.
+            // Snapshots do not fork, so there is no copy-on-write memory.
             ("current_cow_peak", 0),
             ("current_cow_size", 0),
             ("current_cow_size_age", 0),
@@ -81,7 +79,6 @@ impl Persistence {
         }
     }
 
-    /// Of the append-only file.
     fn log_fields(&self, to: &mut dyn Fields) {
         let State { rewrite, log, .. } = &self.state;
         let is_backup_late = self.state.backup.stage == Stage::Pending && rewrite.began.is_none();
@@ -130,12 +127,12 @@ impl Persistence {
     }
 }
 
-/// Seconds that the last one took; -1 = there was none.
+/// Returns the duration of the last run in seconds, or -1 if there was none.
 fn last(job: &Job) -> Value<'static> {
     Value::Integer(job.took.map_or(-1, |took| took.as_secs() as i64))
 }
 
-/// Seconds since the one under way began; -1 = there is none.
+/// Returns the elapsed seconds of the current run, or -1 if there is none.
 fn current(job: &Job) -> Value<'static> {
     let seconds = job
         .began

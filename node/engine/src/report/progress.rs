@@ -1,27 +1,26 @@
-//! How far the stream of effects has come: what the answers to writes wait for.
+//! The journal watermarks that replies to writes wait for.
 
 use super::Shared;
 
-/// Offsets of the stream.
+/// Journal offsets.
 #[derive(Debug, Clone, Copy)]
 pub struct Progress {
-    /// After the last effect.
+    /// The end of the journal.
     pub appended: u64,
-    /// In the append-only file, and on the disk; none = there is no such file.
+    /// Written and fsynced offsets of the AOF, if it is enabled.
     pub log: Option<(u64, u64)>,
-    /// With all replicas that are waited for; none = nobody is.
+    /// Offset acknowledged by all required replicas, or `None` if none are required.
     pub confirmed: Option<u64>,
-    /// Up to where replies may leave.
+    /// Offset up to which replies may be sent.
     pub safe: u64,
     /// Whether writes are refused because files cannot be written.
     pub refuses_writes: bool,
 }
 
 impl Progress {
-    /// How it is now.
     pub fn take(shared: Shared<'_>) -> Progress {
         let (node, journal) = (shared.node, &shared.node.journal);
-        // Before the end is looked at: nothing is further than that.
+        // Read the watermarks first, so that none exceeds `appended`.
         let (marks, confirmed, safe) = (
             journal.watermarks(),
             journal.confirmed(),

@@ -1,4 +1,4 @@
-//! INFO replication: the primary above, the replicas below, the stream, who leads whom since when.
+//! INFO replication: the primary, the replicas, the backlog and the last failover.
 
 use almandine_cluster::failover::Succession;
 use almandine_cluster::id::NodeId;
@@ -11,20 +11,19 @@ use crate::journal::Journal;
 use crate::node::Node;
 use crate::replication::{LinkState, Replica, ReplicaState, Upstream};
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub struct Replication {
-    /// When this was, Unix time in milliseconds.
+    /// Collection time in Unix milliseconds.
     pub now_ms: i64,
-    /// None = this node leads.
+    /// `None` on a primary.
     pub upstream: Option<Upstream>,
-    /// Those that hang on this node, oldest first.
+    /// Attached replicas, oldest first.
     pub replicas: Vec<Follower>,
-    /// Those of them that have answered in time, if writes depend on that.
+    /// Number of replicas within `min-replicas-max-lag`, if `min-replicas-to-write` is in effect.
     pub good_replicas: Option<u64>,
-    /// Of a node with data in a cluster.
+    /// `None` on a standalone node or a witness.
     pub shard: Option<Acknowledging>,
-    /// How a planned change of the primary stands, in the words of INFO.
+    /// The value of `master_failover_state`.
     pub handing_over: &'static str,
     /// Whether the node is in a cluster.
     pub is_member: bool,
@@ -32,7 +31,6 @@ pub struct Replication {
     pub last_failover: Option<Succession>,
     /// The replication group of the node, if it is in one.
     pub group: Option<Group>,
-    /// What replicas read.
     pub stream: Stream,
     /// `replica-priority`
     pub priority: u32,
@@ -42,74 +40,71 @@ pub struct Replication {
     pub is_announced: bool,
 }
 
-/// A replica that hangs on this node.
+/// An attached replica.
 #[derive(Debug, Clone)]
 pub struct Follower {
-    /// Its address.
     pub ip: String,
-    /// Its port; 0 = it has not said.
+    /// The announced port, or 0 if there is none.
     pub port: u16,
-    /// How far it has come.
     pub state: ReplicaState,
-    /// The offset up to which it has everything.
+    /// The acknowledged offset.
     pub offset: u64,
-    /// Seconds since it was heard.
+    /// Seconds since data was last received from the replica.
     pub lag_s: i64,
-    /// Whether its acknowledgement is waited for; none = the node stands alone.
+    /// Whether the replica is in the in-sync set; `None` on a standalone node.
     pub is_in_sync: Option<bool>,
 }
 
-/// Who is in a replication group, and whether it can replace its primary.
+/// Membership and health of a replication group.
 #[derive(Debug, Clone)]
 pub struct Group {
     /// `replication-group`
     pub name: String,
-    /// `ok`, or what is different.
+    /// The value of `group_state`, such as `ok` or `no-majority`.
     pub state: &'static str,
-    /// Of this node.
+    /// This node's ID.
     pub node: NodeId,
-    /// The voter that decides.
+    /// The Raft leader.
     pub leader: Option<NodeId>,
-    /// Of the primary.
+    /// The primary's epoch.
     pub epoch: u64,
-    /// How many there are.
+    /// Number of members.
     pub nodes: u64,
-    /// How many of them vote.
+    /// Number of voters.
     pub voters: u64,
     /// How many more voters can fail before the quorum is lost.
     pub spare_voters: u64,
 }
 
-/// When a shard answers writes.
+/// A shard's write acknowledgement mode and status.
 #[derive(Debug, Clone, Copy)]
 pub struct Acknowledging {
     /// `async` or `durable`.
     pub mode: &'static str,
-    /// Replicas that have everything that was ever acknowledged.
+    /// Number of replicas that have every acknowledged write.
     pub in_sync: u64,
 }
 
-/// The stream of this node, and what is kept of it.
+/// The replication stream and its backlog.
 #[derive(Debug, Clone)]
 pub struct Stream {
-    /// Its id.
+    /// The replication ID.
     pub id: String,
-    /// The id before, and the offset at which it ended.
+    /// The previous replication ID and the offset at which it ended.
     pub previous: Option<(String, u64)>,
-    /// After the last byte.
+    /// The end offset.
     pub offset: u64,
-    /// Whether effects are kept.
+    /// Whether the backlog is active.
     pub is_on: bool,
-    /// The first offset that is kept.
+    /// The first offset in the backlog.
     pub start: u64,
-    /// Bytes that are kept.
+    /// Bytes in the backlog.
     pub held: u64,
     /// `repl-backlog-size`
     pub size: u64,
 }
 
 impl Replication {
-    /// How it is now.
     pub fn take(shared: Shared<'_>, now_ms: i64) -> Replication {
         let Shared {
             node,
@@ -149,7 +144,7 @@ impl Replication {
         }
     }
 
-    /// As INFO shows them.
+    /// Writes the INFO fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         match &self.upstream {
             None => to.text("role", "master"),
@@ -192,7 +187,7 @@ impl Replication {
         self.stream.fields(to);
     }
 
-    /// What a replica knows of its primary.
+    /// Writes a replica's fields about its primary.
     fn upstream_fields(&self, upstream: &Upstream, to: &mut dyn Fields) {
         let now_ms = self.now_ms;
         let seconds = |since_ms: i64| Value::Integer((now_ms - since_ms).max(0) / 1000);
@@ -332,7 +327,7 @@ impl Stream {
         }
     }
 
-    /// The ids and the offsets; those of Redis count the bytes from 1.
+    /// Writes the replication IDs and offsets. Redis numbers bytes from 1.
     fn fields(&self, to: &mut dyn Fields) {
         to.text("master_replid", &self.id);
         let previous = self.previous.as_ref();
@@ -353,7 +348,7 @@ impl Stream {
     }
 }
 
-/// How a planned change stands, and the last failover of this node's shard.
+/// Returns the switchover state and the last failover of this node's shard.
 fn failovers(
     node: &Node,
     cluster: &Cluster,
@@ -361,7 +356,7 @@ fn failovers(
 ) -> (&'static str, Option<Succession>) {
     let heard = cluster.heard();
     let state = match heard.hand_over_state {
-        // A server outside of the group is to take over.
+        // A FAILOVER to a server outside the group.
         _ if node.replication.is_failing_over() => node.replication.failover().name(),
         "" | "no-failover" if cluster.has_switchover(&heard) => "waiting-for-sync",
         "" => "no-failover",
@@ -395,7 +390,7 @@ fn failover_fields(last: Option<Succession>, to: &mut dyn Fields) {
     ]);
 }
 
-/// How much of the copy is here; all of it is not always known.
+/// Writes the progress of a full resync, whose total size may be unknown.
 fn copy_fields(upstream: &Upstream, heard: Value<'_>, to: &mut dyn Fields) {
     let (total, read) = upstream.copy;
     let percent = total.filter(|total| *total > 0);

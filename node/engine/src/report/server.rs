@@ -1,4 +1,4 @@
-//! Who the process is and what it has used: INFO server, INFO cpu.
+//! INFO server and INFO cpu.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -11,7 +11,7 @@ use super::Shared;
 use super::fields::{Fields, Value};
 use crate::stats::process::{self, CpuTime};
 
-/// How the system tells that a socket is ready.
+/// The platform's I/O multiplexing API.
 const POLLING: &str = if cfg!(target_os = "linux") {
     "epoll"
 } else {
@@ -23,34 +23,31 @@ const POLLING: &str = if cfg!(target_os = "linux") {
 pub struct Server {
     /// `standalone` or `cluster`.
     pub mode: &'static str,
-    /// Whether clients see slots, and one database.
+    /// Whether cluster mode is enabled.
     pub shows_slots: bool,
-    /// The name of its replication group, if it is of one.
+    /// Name of the node's replication group, if any.
     pub group: Option<String>,
     /// Whether clients are served by io_uring.
     pub uses_io_uring: bool,
     /// 40 hex digits, new at every start.
     pub run_id: String,
-    /// For clients; 0 = none.
+    /// The client port, or 0 if there is none.
     pub port: u16,
     /// Unix time.
     pub time: Duration,
-    /// Since the start.
     pub uptime: Duration,
-    /// Rounds of housekeeping a second.
+    /// Frequency of periodic tasks.
     pub hz: u32,
-    /// As the access clock of keys counts them: 24 bits.
+    /// The 24-bit LRU clock.
     pub clock_s: i64,
-    /// None = there is none.
     pub config_file: Option<PathBuf>,
-    /// Threads that carry connections.
+    /// Number of worker threads.
     pub threads: usize,
-    /// Sockets for clients, in the words of INFO.
+    /// Client listeners, formatted as in INFO.
     pub listeners: Vec<String>,
 }
 
 impl Server {
-    /// How it is now.
     pub fn take(shared: Shared<'_>, now_ms: i64) -> Server {
         let Shared { node, params, .. } = shared;
         let time = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -76,11 +73,11 @@ impl Server {
         }
     }
 
-    /// As INFO shows them.
+    /// Writes the INFO fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         to.text("redis_version", REDIS_VERSION);
         to.text("almandine_version", VERSION);
-        // Redis tells here from which sources it was built; these are not ours to tell.
+        // These fields describe a Redis build, so they hold placeholders.
         to.text("redis_git_sha1", "00000000");
         to.numbers(&[("redis_git_dirty", 0), ("redis_build_id", 0)]);
         to.text("redis_mode", self.mode);
@@ -136,7 +133,7 @@ fn listeners(params: &Params) -> Vec<String> {
     all.into_iter().flatten().collect()
 }
 
-/// INFO cpu: of the whole process, and of the thread of the first shard.
+/// Writes INFO cpu for the process and the first shard's thread.
 pub fn cpu_fields(process: CpuTime, thread: Option<CpuTime>, to: &mut dyn Fields) {
     let mut times = |suffix: &str, time: CpuTime| {
         for (name, time) in [("sys", time.system), ("user", time.user)] {

@@ -5,21 +5,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::Shared;
 use super::fields::Fields;
 
-/// INFO tls: that of the node, that it shows to other servers, that of the authority.
+/// The server, client and CA certificates.
 #[derive(Debug, Clone)]
 pub struct Tls(Option<[Certificate; 3]>);
 
-/// See [`Tls`].
 #[derive(Debug, Clone)]
 struct Certificate {
-    /// None = there is no such certificate.
+    /// `None` if the certificate is not configured.
     serial: Option<String>,
-    /// How long it holds.
     left: Duration,
 }
 
 impl Tls {
-    /// How it is now.
     pub fn take(shared: Shared<'_>) -> Tls {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.unwrap_or_default();
@@ -34,7 +31,7 @@ impl Tls {
         }))
     }
 
-    /// As INFO shows them.
+    /// Writes the INFO fields.
     pub fn fields(&self, to: &mut dyn Fields) {
         let whose = ["server", "client", "ca"];
         for (whose, certificate) in whose.into_iter().zip(self.0.iter().flatten()) {

@@ -1,28 +1,28 @@
-//! The first line of a program, `#!lua name=library flags=no-writes,allow-stale`.
+//! Shebang lines, such as `#!lua name=library flags=no-writes,allow-stale`.
 
 use almandine_catalog::Fault;
 use almandine_catalog::params::conf;
 
 bitflags::bitflags! {
-    /// What a program says of itself.
+    /// Flags declared by a script or function.
     #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
     pub struct ProgramFlags: u8 {
-        /// It writes nothing, and may run where nothing may be written.
+        /// Never writes, so it may run where writes are rejected.
         const NO_WRITES = 1 << 0;
-        /// It may run when memory is full.
+        /// May run when memory is over `maxmemory`.
         const ALLOW_OOM = 1 << 1;
-        /// It may run on a replica that does not hear its primary.
+        /// May run on a replica that is disconnected from its primary.
         const ALLOW_STALE = 1 << 2;
-        /// It does not run in a cluster.
+        /// Must not run in cluster mode.
         const NO_CLUSTER = 1 << 3;
-        /// In a cluster it uses keys of several slots.
+        /// May access keys in several slots.
         const ALLOW_CROSS_SLOT = 1 << 4;
-        /// It has no first line: each of its commands is judged alone, as before there were flags.
+        /// The script has no shebang, so each command that it calls is checked individually.
         const UNDECLARED = 1 << 5;
     }
 }
 
-/// As they are written.
+/// Flag names as written in scripts.
 const NAMES: [(&[u8], ProgramFlags); 5] = [
     (b"no-writes", ProgramFlags::NO_WRITES),
     (b"allow-oom", ProgramFlags::ALLOW_OOM),
@@ -32,24 +32,25 @@ const NAMES: [(&[u8], ProgramFlags); 5] = [
 ];
 
 impl ProgramFlags {
-    /// The flag of this name.
+    /// Looks up a flag by name.
     pub fn named(name: &[u8]) -> Option<ProgramFlags> {
         let found = NAMES.iter().find(|(known, _)| *known == name);
         found.map(|(_, flag)| *flag)
     }
 }
 
-/// A program's first line, cut into words, and the rest, which begins with the line's end: lines keep their numbers.
+/// Splits `source` into the words of its first line and the rest. The rest keeps the newline, so line numbers are
+/// preserved.
 pub(super) fn first_line(source: &[u8]) -> Option<(Vec<Vec<u8>>, &[u8])> {
     let end = source.iter().position(|byte| *byte == b'\n')?;
     let words = conf::split(&source[..end]).unwrap_or_default();
     Some((words, &source[end..]))
 }
 
-/// The flags of a script, and what of it is Lua.
+/// Returns the flags and the Lua body of a script.
 ///
 /// # Errors
-/// What is wrong with the first line.
+/// Fails if the shebang is invalid.
 pub fn of_script(source: &[u8]) -> Result<(ProgramFlags, &[u8]), Fault> {
     if !source.starts_with(b"#!") {
         return Ok((ProgramFlags::UNDECLARED, source));

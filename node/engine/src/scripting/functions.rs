@@ -1,4 +1,4 @@
-//! Libraries of functions: a library's code declares its functions when it is loaded.
+//! Function libraries. A library registers its functions when it is loaded.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,53 +8,47 @@ use super::flags::{self, ProgramFlags};
 use super::machine::Lua;
 use almandine_catalog::Fault;
 
-/// See the module.
 pub struct Functions {
     pub(super) lua: Lua,
     /// By name.
     libraries: BTreeMap<Vec<u8>, Library>,
-    /// By name in lower case, over all libraries.
+    /// Functions of all libraries, by lowercase name.
     functions: HashMap<Vec<u8>, Function>,
-    /// The machine that knows them.
+    /// Generation of the Lua VM in which the libraries were loaded.
     generation: u64,
 }
 
-/// A library.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Library {
-    /// As it was loaded.
+    /// The original source code.
     pub code: Vec<u8>,
-    /// What it has declared, in order.
+    /// Function names in registration order.
     pub functions: Vec<Vec<u8>>,
 }
 
-/// A function.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Function {
-    /// Of which library.
+    /// Name of the owning library.
     pub library: Vec<u8>,
-    /// For people.
     pub description: Option<Vec<u8>>,
-    /// What it says of itself.
     pub flags: ProgramFlags,
-    /// The same as it was written.
+    /// The flags as they were declared.
     pub flag_names: Vec<Vec<u8>>,
-    /// What to run.
     pub chunk: Chunk,
 }
 
-/// What becomes of libraries that are there when others are restored.
+/// The FUNCTION RESTORE policy for existing libraries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Policy {
-    /// They stay; one of the same name is an error.
+    /// Keep existing libraries and fail on a name conflict.
     Append,
-    /// They stay, but those of the same name.
+    /// Keep existing libraries, but replace those with the same name.
     Replace,
-    /// They go.
+    /// Delete all existing libraries first.
     Flush,
 }
 
-/// What the first line of a library says.
+/// A library's name from its shebang, and its Lua body.
 struct Head<'a> {
     name: Vec<u8>,
     body: &'a [u8],
@@ -107,10 +101,10 @@ fn read_head(code: &[u8]) -> Result<Head<'_>, Fault> {
 }
 
 impl Functions {
-    /// Loads a library and says its name. Nothing changes if that fails.
+    /// Loads a library and returns its name.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails, changing nothing, if the library is invalid or a name is already in use.
     pub fn load(&mut self, code: &[u8], replaces: bool) -> Result<Vec<u8>, Fault> {
         self.revive()?;
         let Head { name, body } = read_head(code)?;
@@ -159,7 +153,7 @@ impl Functions {
         Ok(name)
     }
 
-    /// No function may be another library's already.
+    /// Checks that the library registers at least one function, and none that belongs to another library.
     fn check(&self, library: &[u8], declared: &[Declared]) -> Result<(), Fault> {
         if declared.is_empty() {
             return Err(Fault::new("ERR No functions registered"));
@@ -178,7 +172,7 @@ impl Functions {
         }
     }
 
-    /// A machine that has died forgets everything: the libraries are loaded anew.
+    /// Reloads all libraries if the Lua VM has been recreated.
     fn revive(&mut self) -> Result<(), Fault> {
         self.lua.get()?;
         if self.generation == self.lua.generation() {
@@ -208,16 +202,16 @@ impl Functions {
         Some(removed)
     }
 
-    /// Forgets a library.
+    /// Deletes a library.
     ///
     /// # Errors
-    /// There is none of this name.
+    /// Fails if it does not exist.
     pub fn delete(&mut self, library: &[u8]) -> Result<(), Fault> {
         let removed = self.remove(library);
         removed.map(drop).ok_or(Fault::new("ERR Library not found"))
     }
 
-    /// Forgets all, and says what they were.
+    /// Removes all libraries and returns their source code.
     pub fn take(&mut self) -> Vec<Vec<u8>> {
         self.functions = HashMap::new();
         let libraries = std::mem::take(&mut self.libraries);
@@ -227,16 +221,16 @@ impl Functions {
             .collect()
     }
 
-    /// Forgets all, and the machine with them.
+    /// Removes all libraries and frees the Lua VM.
     pub fn clear(&mut self) {
         self.take();
         self.lua.clear();
     }
 
-    /// Loads libraries that were written somewhere: all of them or none.
+    /// Loads serialized libraries atomically.
     ///
     /// # Errors
-    /// What is wrong with the first that cannot be loaded; everything is as it was.
+    /// Returns the first load error, after restoring the previous libraries.
     pub fn restore(&mut self, codes: &[Vec<u8>], policy: Policy) -> Result<(), Fault> {
         let before: Vec<Vec<u8>> = self.codes().map(<[u8]>::to_vec).collect();
         if policy == Policy::Flush {
@@ -254,10 +248,10 @@ impl Functions {
         loaded
     }
 
-    /// A function, ready to run.
+    /// Returns a function that is ready to run.
     ///
     /// # Errors
-    /// The machine has died and there is no memory for another.
+    /// Fails if the Lua VM has died and there is no memory for a new one.
     pub fn find(&mut self, name: &[u8]) -> Result<Option<&Function>, Fault> {
         if !self.functions.is_empty() {
             self.revive()?;
@@ -270,12 +264,11 @@ impl Functions {
         &self.libraries
     }
 
-    /// A function by its name, in any letter case.
+    /// Looks up a function by name, ignoring case.
     pub fn function(&self, name: &[u8]) -> Option<&Function> {
         self.functions.get(&name.to_ascii_lowercase())
     }
 
-    /// How many functions there are.
     pub fn count(&self) -> usize {
         self.functions.len()
     }
@@ -287,12 +280,12 @@ impl Functions {
             .map(|library| library.code.as_slice())
     }
 
-    /// Bytes of the libraries themselves.
+    /// Returns the size of the libraries' source code.
     pub fn source_memory(&self) -> usize {
         self.codes().map(<[u8]>::len).sum()
     }
 
-    /// Bytes of the machine.
+    /// Returns the bytes used by the Lua VM.
     pub fn machine_memory(&mut self) -> usize {
         self.lua.memory()
     }

@@ -1,11 +1,11 @@
-//! A Lua machine that is made when it is needed first, and made anew when it has died.
+//! A Lua VM that is created on first use and recreated after a fatal error.
 
 use almandine_lua::{Dialect, Machine, Names};
 
 use almandine_catalog::Fault;
 use almandine_catalog::{REDIS_VERSION, VERSION};
 
-/// Bytes that the programs of one machine may hold together.
+/// Memory limit of one VM in bytes.
 const MEMORY_MAX: u32 = 512 << 20;
 
 const NAMES: Names = Names {
@@ -14,16 +14,14 @@ const NAMES: Names = Names {
     server_version: VERSION,
 };
 
-/// See the module.
 pub struct Lua {
     dialect: Dialect,
     machine: Option<Machine>,
-    /// Counts the machines: what one has compiled the next does not know.
+    /// Incremented for each new VM. Compiled chunks are valid only in their generation.
     generation: u64,
 }
 
 impl Lua {
-    /// Nothing yet.
     pub fn new(dialect: Dialect) -> Self {
         Lua {
             dialect,
@@ -32,10 +30,10 @@ impl Lua {
         }
     }
 
-    /// The machine.
+    /// Returns the VM, creating it if needed.
     ///
     /// # Errors
-    /// There is no memory for one.
+    /// Fails if there is no memory for a new VM.
     pub fn get(&mut self) -> Result<&mut Machine, Fault> {
         if self.machine.as_ref().is_none_or(Machine::is_dead) {
             let machine = Machine::new(self.dialect, NAMES, MEMORY_MAX);
@@ -45,7 +43,7 @@ impl Lua {
         self.machine.as_mut().ok_or(Fault::new("ERR no machine"))
     }
 
-    /// Lends the machine out while its program runs commands.
+    /// Takes the VM out while its script runs commands.
     pub fn take(&mut self) -> Option<Machine> {
         self.machine.take()
     }
@@ -56,17 +54,17 @@ impl Lua {
         self.machine = Some(machine);
     }
 
-    /// Which machine it is.
+    /// Returns the generation of the current VM.
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Bytes of Lua.
+    /// Returns the bytes used by the VM.
     pub fn memory(&mut self) -> usize {
         self.machine.as_mut().map_or(0, Machine::memory)
     }
 
-    /// Gives everything back.
+    /// Frees the VM.
     pub fn clear(&mut self) {
         self.machine = None;
     }

@@ -1,12 +1,12 @@
-//! Scripts and functions: what the shard keeps of them, and which one runs.
+//! A shard's scripts and functions, and the one that is running.
 //!
 //! ```text
-//!   scripts.rs     what EVAL and SCRIPT LOAD have brought, by its SHA1
+//!   scripts.rs     the script cache of EVAL and SCRIPT LOAD, keyed by SHA1
 //!   functions.rs   libraries and their functions
-//!   flags.rs       what a program says of itself in its first line
-//!   machine.rs     the Lua machines, made when they are needed first
+//!   flags.rs       shebang lines and script flags
+//!   vm.rs          the Lua VMs, created on first use
 //! ```
-//! Which commands a program may run, and how it rests while others are served, is in `shard/programs.rs`.
+//! `shard/programs.rs` decides which commands a script may call and how it yields to other clients.
 
 pub mod flags;
 pub mod functions;
@@ -25,18 +25,15 @@ pub use self::machine::Lua;
 use self::scripts::Scripts;
 use crate::clients::session::Queued;
 
-/// See the module.
 #[derive(Default)]
 pub struct Scripting {
-    /// Of EVAL.
     pub scripts: Scripts,
-    /// Of FCALL.
     pub functions: Functions,
-    /// The one that takes long, if one does.
+    /// The busy script, if any.
     pub running: Option<Running>,
 }
 
-/// What a command consists of.
+/// A sequence of commands that runs atomically.
 #[derive(Debug)]
 pub enum Program {
     /// The queue of a transaction.
@@ -45,27 +42,26 @@ pub enum Program {
     Script(Script),
 }
 
-/// What EVAL or FCALL wants to have run. Keys and arguments lie with the machine already.
+/// A script or function call. Its keys and arguments are already in the Lua VM.
 #[derive(Debug, Clone)]
 pub struct Script {
-    /// The name of the command that has asked for it.
+    /// Name of the invoking command.
     pub command: &'static str,
-    /// Which machine has it.
+    /// Selects the Lua VM: scripts or functions.
     pub dialect: Dialect,
-    /// What is run.
     pub chunk: Chunk,
-    /// How errors call it.
+    /// The name used in error messages.
     pub name: Vec<u8>,
-    /// How many of the arguments are keys.
+    /// Number of arguments that are keys.
     pub keys: usize,
-    /// What it says of itself.
+    /// The declared flags.
     pub flags: ProgramFlags,
     /// Whether one of the `_RO` commands runs it.
     pub is_read_only: bool,
 }
 
 impl Script {
-    /// What the machine is told, for a client that speaks this version.
+    /// Builds the VM invocation for a client that uses RESP `version`.
     pub fn invocation(&self, version: Version) -> Invocation<'_> {
         Invocation {
             chunk: self.chunk,
@@ -76,25 +72,23 @@ impl Script {
     }
 }
 
-/// A script that takes long, as others see it.
+/// A busy script, as visible to other clients.
 #[derive(Debug, Clone)]
 pub struct Running {
-    /// Which kind.
     pub dialect: Dialect,
-    /// Its SHA1, or the function's name.
+    /// The script's SHA1 or the function's name.
     pub name: Vec<u8>,
-    /// The request that has called it.
+    /// The invoking request.
     pub command: Vec<Vec<u8>>,
-    /// When it began.
     pub since: Instant,
-    /// It cannot be ended in its middle any more.
+    /// A script that has written can no longer be killed.
     pub has_written: bool,
-    /// It ends when it has the next slice of time.
+    /// The script stops at its next time slice.
     pub is_killed: bool,
 }
 
 impl Scripting {
-    /// The machine that runs programs of this kind.
+    /// Returns the Lua VM for `dialect`.
     pub fn lua(&mut self, dialect: Dialect) -> &mut Lua {
         match dialect {
             Dialect::Scripts => &mut self.scripts.lua,
@@ -102,10 +96,10 @@ impl Scripting {
         }
     }
 
-    /// SCRIPT KILL and FUNCTION KILL.
+    /// Implements SCRIPT KILL and FUNCTION KILL.
     ///
     /// # Errors
-    /// Nothing runs, or it has written already, or it is of the other kind.
+    /// Fails if no script is running, it has already written, or it is of the other kind.
     pub fn kill(&mut self, dialect: Dialect) -> Result<(), Fault> {
         let running = self.running.as_mut();
         let running = running.ok_or(Fault::new("NOTBUSY No scripts in execution right now."))?;
@@ -122,7 +116,7 @@ impl Scripting {
     }
 }
 
-/// What others are answered while a program of this kind takes long.
+/// Returns the BUSY error that other clients get while a script is busy.
 pub fn busy_text(dialect: Dialect) -> &'static str {
     match dialect {
         Dialect::Scripts => {

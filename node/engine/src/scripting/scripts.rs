@@ -1,4 +1,4 @@
-//! Scripts by their SHA1. Those that only EVAL has brought are forgotten when there are many.
+//! The script cache, keyed by SHA1. Scripts added only by EVAL are evicted in LRU order.
 
 use almandine_lua::{Chunk, Dialect, Failure};
 use foldhash::HashMap;
@@ -8,21 +8,20 @@ use super::flags::{self, ProgramFlags};
 use super::machine::Lua;
 use almandine_catalog::Fault;
 
-/// How many scripts of EVAL are kept beside those of SCRIPT LOAD.
+/// Maximum number of cached EVAL scripts, not counting those from SCRIPT LOAD.
 const EVALUATED_MAX: usize = 500;
 
-/// The SHA1 of a script as clients name it: lower-case hex digits.
+/// A script's SHA1 in lowercase hex.
 pub type Digest = [u8; 40];
 
-/// See the module.
 pub struct Scripts {
     pub(super) lua: Lua,
     scripts: HashMap<Digest, Script>,
-    /// How many only EVAL has brought.
+    /// Number of scripts added only by EVAL.
     evaluated: usize,
-    /// How many of those were forgotten.
+    /// Number of scripts evicted.
     evicted: u64,
-    /// Counts uses.
+    /// Logical clock for LRU order.
     clock: u64,
 }
 
@@ -31,7 +30,7 @@ struct Script {
     source: Box<[u8]>,
     flags: ProgramFlags,
     chunk: Chunk,
-    /// The machine that has compiled it.
+    /// Generation of the Lua VM that compiled `chunk`.
     generation: u64,
     is_loaded: bool,
     used: u64,
@@ -49,7 +48,7 @@ impl Default for Scripts {
     }
 }
 
-/// A digest in any letter case. Other bytes than hex digits name no script.
+/// Lowercases a 40-byte digest. Non-hex input is accepted but matches no script.
 pub fn parse_digest(text: &[u8]) -> Option<Digest> {
     let mut digest = Digest::try_from(text).ok()?;
     digest.make_ascii_lowercase();
@@ -63,10 +62,10 @@ fn digest_of(source: &[u8]) -> Digest {
 }
 
 impl Scripts {
-    /// Keeps a script, compiled. `is_loaded` = until SCRIPT FLUSH.
+    /// Compiles and caches a script. If `is_pinned`, it stays until SCRIPT FLUSH.
     ///
     /// # Errors
-    /// It is no script.
+    /// Fails if the script does not compile.
     pub fn add(&mut self, source: &[u8], is_loaded: bool) -> Result<Digest, Fault> {
         let digest = digest_of(source);
         if let Some(script) = self.scripts.get_mut(&digest) {
@@ -112,10 +111,10 @@ impl Scripts {
         self.evicted += 1;
     }
 
-    /// The script, ready to run; none if nobody has brought it.
+    /// Returns a cached script, recompiling it if the VM was recreated.
     ///
     /// # Errors
-    /// The machine has died since and there is no memory for another.
+    /// Fails if the Lua VM has died and there is no memory for a new one.
     pub fn find(&mut self, digest: &Digest) -> Result<Option<(Chunk, ProgramFlags)>, Fault> {
         let Some(script) = self.scripts.get_mut(digest) else {
             return Ok(None);
@@ -131,40 +130,37 @@ impl Scripts {
         Ok(Some((script.chunk, script.flags)))
     }
 
-    /// A script as it was sent.
+    /// Returns the original source of a script.
     pub fn source(&self, digest: &Digest) -> Option<&[u8]> {
         let script = self.scripts.get(digest)?;
         Some(&script.source)
     }
 
-    /// Whether there is such a script.
     pub fn contains(&self, digest: &Digest) -> bool {
         self.scripts.contains_key(digest)
     }
 
-    /// Forgets all.
+    /// Removes all scripts and frees the Lua VM.
     pub fn clear(&mut self) {
         self.scripts = HashMap::default();
         self.evaluated = 0;
         self.lua.clear();
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.scripts.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.scripts.is_empty()
     }
 
-    /// How many of EVAL were forgotten since the start.
+    /// Returns the number of scripts evicted since startup.
     pub fn evicted(&self) -> u64 {
         self.evicted
     }
 
-    /// Bytes of the scripts themselves.
+    /// Returns the bytes used by the cached sources.
     pub fn source_memory(&self) -> usize {
         self.scripts
             .values()
@@ -172,7 +168,7 @@ impl Scripts {
             .sum()
     }
 
-    /// Bytes of the machine.
+    /// Returns the bytes used by the Lua VM.
     pub fn machine_memory(&mut self) -> usize {
         self.lua.memory()
     }

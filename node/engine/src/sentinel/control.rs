@@ -1,5 +1,5 @@
-//! SENTINEL: what scripts and operators want changed. The group decides who belongs to it and when somebody is dead, so what
-//! they set for a Sentinel is taken and has no effect, and what would mislead them is refused.
+//! SENTINEL subcommands that change state. Membership and failure detection are handled by the group itself, so
+//! Sentinel settings are accepted and ignored, and commands whose success would be misleading are rejected.
 
 use almandine_catalog::Fault;
 use almandine_storage::glob;
@@ -9,9 +9,9 @@ use super::group::{PortContext, number_from};
 use crate::commands::{Call, Outcome};
 use crate::node::orders::{Order, Switch};
 
-/// Answers at once; scripts ask for the primary's address until it is another one.
+/// Starts a switchover and replies immediately. Callers poll the primary's address until it changes.
 pub(super) fn failover(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
-    // Valkey has a second kind, without loss; here there is no other.
+    // COORDINATED is Valkey's lossless mode, which is the only mode here.
     if call.args.len() > 4 || (call.args.len() == 4 && !call.args.is(3, "coordinated")) {
         return Err(Fault::arity("sentinel|failover"));
     }
@@ -34,7 +34,7 @@ pub(super) fn failover(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcom
     Ok(())
 }
 
-/// Sentinel forgets what it knows of the others and finds them again; here that is decided by the log.
+/// Changes nothing. Sentinel would rediscover its peers, but here membership comes from the Raft log.
 pub(super) fn reset(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     let name = context.reader.group_view.name.as_bytes();
     let matches = glob::matches(call.args.at(2), name);
@@ -75,11 +75,11 @@ pub(super) fn simulate_failure(_: &PortContext<'_>, _: &mut Call<'_>) -> Outcome
     ))
 }
 
-/// What SENTINEL SET takes.
+/// The value type of a SENTINEL SET option.
 enum Setting {
-    /// A whole number from this one on.
+    /// An integer with this minimum.
     Number(i64),
-    /// So many words.
+    /// This many arbitrary arguments.
     Words(usize),
     Script,
 }
@@ -136,7 +136,7 @@ pub(super) fn set(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Sentinels of others say hello to each other so.
+/// Accepts and ignores hello messages from Redis Sentinels.
 pub(super) fn publish(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     if call.args.at(1) != b"__sentinel__:hello" {
         return Err(Fault::new(
@@ -147,7 +147,7 @@ pub(super) fn publish(_: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// A Sentinel holds no data. This node does.
+/// Rejects SHUTDOWN because, unlike a Sentinel, this node holds data.
 pub(super) fn shutdown(_: &PortContext<'_>, _: &mut Call<'_>) -> Outcome {
     Err(Fault::new(
         "ERR This port is that of a node with data: send SHUTDOWN to the node's own port",

@@ -1,23 +1,24 @@
-//! What subscribers hear when the group has become another one, in the words and the order of Redis's Sentinel.
+//! Events published when the group changes, with the same names and order as in Redis Sentinel.
 //!
-//! Every node tells all of it: clients listen to one node only, and the one beside a dead primary dies with it. Some act on
-//! `+switch-master`, others on `+slave`, `+sdown` or `+elected-leader` alone, so none of them may be missing.
+//! Every node publishes every event, because clients subscribe to only one node and a primary's Sentinel port dies with
+//! it. Some clients react only to `+switch-master`, some to `+slave`, `+sdown` or `+elected-leader`, so none may be
+//! omitted.
 
 use almandine_cluster::view::Verdict;
 
 use super::group_view::{GroupView, Instance};
 
-/// What is said of the addresses of a node that does not know its own.
+/// The host reported for a node that does not know its address.
 const HERE: &str = "127.0.0.1";
 
-/// A message to the listeners of a channel.
+/// A pub/sub message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Event {
     pub(super) channel: &'static str,
     pub(super) message: String,
 }
 
-/// What has happened between two looks at the group.
+/// Returns the events for the transition from `before` to `after`.
 pub(super) fn between(before: &GroupView, after: &GroupView) -> Vec<Event> {
     let mut story = EventWriter {
         group_view: after,
@@ -33,7 +34,7 @@ pub(super) fn between(before: &GroupView, after: &GroupView) -> Vec<Event> {
         story.tell_switch(before);
     }
     for replica in &after.replicas {
-        // Who was the primary is new among the replicas.
+        // A demoted primary counts as a new replica.
         let known = before.replicas.iter();
         let known = known.clone().find(|known| known.node == replica.node);
         story.tell_replica(known, replica);
@@ -84,7 +85,7 @@ impl GroupView {
 }
 
 struct EventWriter<'a> {
-    /// As it is now.
+    /// The new view.
     group_view: &'a GroupView,
     events: Vec<Event>,
 }
@@ -94,7 +95,7 @@ impl EventWriter<'_> {
         self.events.push(Event { channel, message });
     }
 
-    /// What is thought of the same primary.
+    /// Emits the health transitions of an unchanged primary.
     fn tell_verdict(&mut self, before: &GroupView) {
         let (was, is) = (&before.primary, &self.group_view.primary);
         let has_failed = |instance: &Instance| instance.verdict == Verdict::Failed;
@@ -125,7 +126,7 @@ impl EventWriter<'_> {
         self.tell("+elected-leader", master.to_owned());
     }
 
-    /// A replica leads; `+switch-master` follows.
+    /// Emits the promotion events that precede `+switch-master`.
     fn tell_promotion(&mut self, before: &GroupView) {
         let master = before.master();
         if !before.is_failing_over() {
@@ -137,7 +138,7 @@ impl EventWriter<'_> {
         self.tell("+failover-end", master);
     }
 
-    /// Everybody else has another primary from now on, under its address.
+    /// Emits `+switch-master` and announces each replica under the new primary address.
     fn tell_switch(&mut self, before: &GroupView) {
         let (old, new) = (place(&before.primary), place(&self.group_view.primary));
         self.tell(

@@ -1,4 +1,4 @@
-//! What every server has and a Sentinel port answers in another way: INFO and COMMAND.
+//! The Sentinel port's versions of INFO and COMMAND.
 
 use almandine_catalog::{Command, docs};
 use almandine_cluster::view::Verdict;
@@ -39,12 +39,12 @@ pub(super) fn info(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
         );
         text.field("master0", Value::Composed(primary));
     }
-    // In RESP3 too, unlike on other ports.
+    // A bulk string even in RESP3, unlike on the data port.
     call.reply.bulk(text.as_bytes());
     Ok(())
 }
 
-/// An entry of either table.
+/// An entry of either the shared or the Sentinel command table.
 pub(super) trait Listed {
     fn name(&self) -> &'static str;
     fn describe(&self, reply: &mut Reply<'_>);

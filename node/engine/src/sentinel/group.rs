@@ -1,4 +1,4 @@
-//! SENTINEL: what is asked about the group.
+//! SENTINEL subcommands that query the group.
 
 use std::net::IpAddr;
 
@@ -12,16 +12,16 @@ use crate::commands::help::help;
 use crate::commands::{Call, Outcome};
 use crate::node::Node;
 
-/// What a handler looks at.
+/// The state available to a Sentinel command handler.
 #[derive(Clone, Copy)]
 pub(super) struct PortContext<'a> {
     pub(super) reader: Reader<'a>,
-    /// The node whose group it is, and its parameters.
+    /// The data node and its parameters.
     pub(super) data: &'a Node,
     pub(super) params: &'a Params,
 }
 
-/// Runs what only a Sentinel port has.
+/// The handler of a Sentinel-only command.
 pub(super) type Handler = fn(&PortContext<'_>, &mut Call<'_>) -> Outcome;
 
 const UNKNOWN_NAME: Fault = Fault::new("ERR No such master with that name");
@@ -31,7 +31,7 @@ impl PortContext<'_> {
         self.reader.group_view.name.as_bytes() == name
     }
 
-    /// Whether argument `i` names the group.
+    /// Checks that argument `i` is the group's name.
     pub(super) fn expect_name(&self, args: Args<'_>, i: usize) -> Result<(), Fault> {
         match self.is_ours(args.at(i)) {
             true => Ok(()),
@@ -72,7 +72,7 @@ pub(super) fn sentinels(context: &PortContext<'_>, call: &mut Call<'_>) -> Outco
     Ok(())
 }
 
-/// An unknown name is no error: clients that ask several Sentinels go on to the next.
+/// Replies with the primary's address. An unknown name gets a null reply, so that clients try their next Sentinel.
 pub(super) fn address(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     if !context.is_ours(call.args.at(2)) {
         call.reply.null_array();
@@ -108,7 +108,7 @@ pub(super) fn myid(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// Asked by Sentinels of others. They get no vote: here the log decides.
+/// Replies to a Redis Sentinel's down query. Never grants a vote, because failovers are decided by Raft.
 pub(super) fn is_down(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     let (port, _epoch) = (call.args.integer(3)?, call.args.integer(4)?);
     let primary = &context.reader.group_view.primary;
@@ -121,7 +121,7 @@ pub(super) fn is_down(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome
     Ok(())
 }
 
-/// A node keeps no INFO of the others, and says so as a Sentinel that has just been started.
+/// Replies like a freshly started Sentinel, since nodes do not cache their peers' INFO.
 pub(super) fn info_cache(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     let group_view = context.reader.group_view;
     if !call.args.from(2).any(|name| context.is_ours(name)) {
@@ -153,7 +153,7 @@ pub(super) fn role(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// SENTINEL CONFIG GET: the parameters of the node that have the same meaning.
+/// SENTINEL CONFIG GET: reports the node's equivalent parameters.
 pub(super) fn config(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     if call.args.is(2, "set") {
         return Err(Fault::new(
@@ -200,7 +200,7 @@ fn write_pairs(reply: &mut Reply<'_>, pairs: &[&(&str, &[u8])]) {
     }
 }
 
-/// SENTINEL DEBUG: of Sentinel's periods the one that exists here.
+/// SENTINEL DEBUG: reports the Sentinel timing parameters that have an equivalent here.
 pub(super) fn debug(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     if let Some(option) = call.args.get(2) {
         return Err(Fault::quoting(
@@ -219,13 +219,13 @@ pub(super) fn debug(context: &PortContext<'_>, call: &mut Call<'_>) -> Outcome {
     Ok(())
 }
 
-/// The IP of an address `ip:port`, as one that clients could write.
+/// Returns the canonical IP of an `ip:port` address.
 pub(super) fn ip_of(address: &str) -> Option<IpAddr> {
     let address: std::net::SocketAddr = address.parse().ok()?;
     Some(address.ip().to_canonical())
 }
 
-/// A whole number that is at least `least`.
+/// Parses an integer that is at least `min`.
 pub(super) fn number_from(text: &[u8], least: i64) -> Option<i64> {
     number::parse_i64(text).filter(|number| *number >= least)
 }

@@ -1,4 +1,4 @@
-//! The node's group as clients of Sentinel see it: one primary, its replicas, and who else answers on a Sentinel port.
+//! The replication group as Sentinel clients see it: a primary, its replicas and the other Sentinel ports.
 
 use almandine_cluster::id::{NodeId, ShardId};
 use almandine_cluster::topology::{Kind, Member, Shard, Topology};
@@ -6,22 +6,21 @@ use almandine_cluster::view::{Peer, Preferred, Verdict};
 
 use crate::cluster::{ClusterView, Heard};
 
-/// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct GroupView {
-    /// The node that answers.
+    /// This node.
     pub(super) myself: NodeId,
-    /// What clients call the primary, whoever that is.
+    /// The master name that clients use.
     pub(super) name: String,
-    /// Rises with every change of the primary.
+    /// Increases with every change of primary.
     pub(super) epoch: u64,
-    /// How many nodes decide who leads, and how many of them this one hears, itself included.
+    /// Number of Raft voters. `reachable_voters` includes this node.
     pub(super) voters: usize,
     pub(super) voters_heard: usize,
     pub(super) primary: Instance,
-    /// By the names of the nodes.
+    /// Sorted by node ID.
     pub(super) replicas: Vec<Instance>,
-    /// Those of the others that are known, by the names of the nodes. Their port is that of Sentinel.
+    /// Peers with a known Sentinel port, sorted by node ID. Their `port` is the Sentinel port.
     pub(super) sentinels: Vec<Instance>,
 }
 
@@ -29,38 +28,38 @@ pub(super) struct GroupView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Instance {
     pub(super) node: NodeId,
-    /// As the cluster announces it; empty while the node does not know its own address: then it is where the client has
-    /// found this node.
+    /// The announced host. Empty while the node does not know its address, in which case the IP that the client
+    /// connected to is reported.
     pub(super) host: String,
     pub(super) port: u16,
     pub(super) verdict: Verdict,
     pub(super) is_connected: bool,
-    /// When it was heard last.
+    /// Time of the last pong.
     pub(super) heard_ms: i64,
-    /// Since when it is not heard.
+    /// Time at which the instance became unreachable.
     pub(super) down_since_ms: Option<i64>,
-    /// Since when it is what it is.
+    /// Time of the last role change.
     pub(super) role_since_ms: i64,
-    /// Bytes of the replication stream that it has.
+    /// Replication offset.
     pub(super) offset: u64,
-    /// Of a replica: whether the stream of the primary reaches it.
+    /// For a replica, whether its link to the primary is up.
     pub(super) is_linked: bool,
     /// `replica-priority`.
     pub(super) priority: u32,
 }
 
-/// What the node knows of itself, and not by the bus.
+/// This node's state, which does not come from the cluster bus.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Own {
     pub(super) offset: u64,
     pub(super) is_linked: bool,
     pub(super) priority: u32,
-    /// Whether its client uses TLS.
+    /// Whether the port's clients use TLS.
     pub(super) over_tls: bool,
 }
 
 impl GroupView {
-    /// None before the node is in its group.
+    /// Builds the view, or returns `None` if the node has not joined its group yet.
     pub(super) fn of(
         name: &str,
         cluster_view: &ClusterView,
@@ -107,7 +106,7 @@ impl GroupView {
         })
     }
 
-    /// Takes over since when things are as they are.
+    /// Carries the role and down timestamps over from the previous view.
     pub(super) fn go_on_from(&mut self, before: &GroupView) {
         let was_primary = before.primary.node;
         self.primary.go_on_from(
@@ -131,24 +130,24 @@ impl GroupView {
         std::iter::once(&self.primary).chain(&self.replicas)
     }
 
-    /// Voters without whom nothing is decided.
+    /// Returns the size of a majority of the voters.
     pub(super) fn quorum(&self) -> usize {
         self.voters / 2 + 1
     }
 
-    /// The primary has failed, and another node is about to take its place.
+    /// Returns whether the primary has failed and there is a replica to promote.
     pub(super) fn is_failing_over(&self) -> bool {
         self.primary.verdict == Verdict::Failed && !self.replicas.is_empty()
     }
 }
 
 impl Instance {
-    /// Not heard, in the eyes of this node alone.
+    /// Returns whether the instance is subjectively down (SDOWN).
     pub(super) fn is_down(&self) -> bool {
         self.verdict != Verdict::Reachable
     }
 
-    /// How a client reaches it that has found this node at `here`.
+    /// Returns the host to report to a client that connected to `local_ip`.
     pub(super) fn host<'a>(&'a self, here: &'a str) -> &'a str {
         match self.host.as_str() {
             "" => here,
@@ -167,14 +166,14 @@ impl Instance {
     }
 }
 
-/// All slots are those of one shard.
+/// Returns the shard that owns the slots. A group has only one.
 fn group(topology: &Topology) -> Option<(ShardId, &Shard)> {
     let mut shards = topology.shards().iter();
     let (&id, group) = shards.find(|(_, shard)| !shard.slots.is_empty())?;
     Some((id, group))
 }
 
-/// Whoever looks.
+/// Builds [`Instance`]s from this node's point of view.
 struct Observer<'a> {
     cluster_view: &'a ClusterView,
     heard: &'a Heard,
@@ -183,7 +182,7 @@ struct Observer<'a> {
 }
 
 impl Observer<'_> {
-    /// Nobody suspects itself.
+    /// Returns the state of `node`. This node always considers itself reachable.
     fn peer(&self, node: NodeId) -> Peer {
         if node != self.cluster_view.myself {
             return self.heard.peers.get(&node).copied().unwrap_or_default();
@@ -207,7 +206,7 @@ impl Observer<'_> {
         let peer = self.peer(node);
         let address = &member.address;
         let ip = || address.ip.map_or_else(String::new, |ip| ip.to_string());
-        // Where one is announced it is the one spelling for all that clients are told.
+        // Use an announced hostname everywhere, so that clients see one spelling of the address.
         let host = match self.cluster_view.preferred {
             Preferred::Hostname | Preferred::Announced if !address.hostname.is_empty() => {
                 address.hostname.clone()
@@ -215,7 +214,7 @@ impl Observer<'_> {
             _ => ip(),
         };
         let heard_ms = match peer.pong_received_ms {
-            // It needs not answer this node, which hears of it only if it fails.
+            // This node does not ping that peer and learns only of its failure.
             0 => self.now_ms,
             heard_ms => i64::try_from(heard_ms).unwrap_or(self.now_ms),
         };

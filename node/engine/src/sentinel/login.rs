@@ -1,5 +1,6 @@
-//! Who may use a Sentinel port. Clients send it no password, its own, or that of the node, and most can't be told which: so both
-//! are taken. Without a password of its own the port answers whoever asks; what changes something then takes the node's.
+//! Authentication on the Sentinel port. Clients send no password, the Sentinel password or the data password, and most
+//! cannot be configured, so both passwords are accepted. Without `sentinel-password`, queries are open to all clients
+//! and admin commands require the data password.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use super::{Port, PortClient};
 use crate::acl::{DEFAULT_USER, User};
 use crate::shard::Requests;
 
-/// The parameters of the port, from those of its node.
+/// Derives the port's parameters from those of the data node.
 pub(super) fn params_of(data: &Params) -> Params {
     Params {
         port: data.sentinel_port,
@@ -29,7 +30,7 @@ pub(super) fn params_of(data: &Params) -> Params {
     }
 }
 
-/// Where the user and the password stand that a request names: of AUTH, or of HELLO with AUTH.
+/// Returns the argument range of the AUTH command, or of the AUTH option of HELLO.
 fn credentials(args: Args<'_>) -> Option<(usize, usize)> {
     if args.is(0, "auth") {
         return Some((0, args.len()));
@@ -50,7 +51,7 @@ pub(super) fn names_user(args: Args<'_>) -> bool {
 }
 
 impl Port {
-    /// The node's parameters may be others.
+    /// Picks up changes to the data node's parameters.
     pub(super) fn follow_params(&mut self) {
         if self.data.params_changed(&self.params) {
             self.params = self.data.params();
@@ -60,7 +61,8 @@ impl Port {
         }
     }
 
-    /// AUTH, or HELLO with AUTH. The port's own password first: what it says of a wrong one stands.
+    /// Runs AUTH, or HELLO with AUTH. Tries the Sentinel password first and keeps its error if the data credentials do
+    /// not match either.
     pub(super) fn log_in(
         &mut self,
         requests: Requests<'_>,
@@ -83,7 +85,7 @@ impl Port {
         }
         out.truncate(start);
         match credentials(args) {
-            // The rest of HELLO is what it would be without.
+            // Run HELLO again without its AUTH option.
             Some((first, end)) if first > 0 => {
                 let rest = args.from(0).take(first).chain(args.from(end));
                 self.run_again(rest.collect(), visitor, out);
@@ -92,7 +94,7 @@ impl Port {
         }
     }
 
-    /// The user of the node whose name and password these are, if it asks for any.
+    /// Returns the data node's user that matches the credentials, or `None` if that node requires no password.
     fn data_user(&self, args: Args<'_>) -> Option<Arc<User>> {
         let (first, end) = credentials(args)?;
         let acl = self.data.accounts.acl();
@@ -110,7 +112,7 @@ impl Port {
     fn run_again(&mut self, words: Vec<&[u8]>, visitor: &mut PortClient, out: &mut Vec<u8>) {
         let (mut buffer, mut batch) = (Vec::new(), Batch::default());
         write_request(words.into_iter(), &mut buffer);
-        // It was read a moment ago, and is a part of that.
+        // Parsing should succeed: the words come from a request that was just parsed.
         let parsed = Parser::default().parse(&buffer, &Limits::default(), &mut batch);
         if parsed.is_ok() && !batch.requests.is_empty() {
             let requests = Requests {

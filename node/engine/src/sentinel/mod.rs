@@ -1,13 +1,13 @@
-//! What a node answers on its Sentinel port: who leads its group, who follows, and when that changes.
+//! The Sentinel port: reports the group's primary and replicas and publishes changes.
 //!
 //! ```text
 //!   requests ──▶ mod.rs ──▶ table.rs ─┬─▶ group.rs, control.rs, general.rs ──▶ replies, records.rs
 //!                                     └─▶ a shard without keys: AUTH, HELLO, CLIENT, PING, subscriptions
-//!   ClusterView ──▶ group_view.rs ── two of them ──▶ events.rs ──▶ subscribers
+//!   ClusterView ──▶ group_view.rs ── old and new ──▶ events.rs ──▶ subscribers
 //! ```
 //!
-//! The port is a server of its own: it has connections, a password and counters of its own, and the node's own port does not know
-//! its commands.
+//! The port acts as a separate server, with separate connections, password and counters. Its commands are not available
+//! on the data port.
 
 mod control;
 mod events;
@@ -42,45 +42,45 @@ use crate::process::moment::{Moment, now_ms};
 use crate::replication::LinkState;
 use crate::shard::{Requests, Shard, Stop};
 
-/// Voters that need each other: with fewer no majority can be lost.
+/// Minimum number of voters at which the port is served only with a quorum.
 const QUORUM_FROM: usize = 3;
-/// For so long after its start a node waits for those whom it is to find: it would name itself, and follow another one a moment
-/// later.
+/// Time after startup that a lone node waits for its seeds. Otherwise it would report itself as primary just before it
+/// becomes a replica.
 const LISTENS_MS: u64 = 3000;
 
-/// See the module.
+/// The server behind a Sentinel port.
 pub struct Port {
-    /// The node whose group it is, and its parameters as they were looked at last.
+    /// The data node and its parameters as of the last refresh.
     data: Arc<Node>,
     params: Arc<Params>,
-    /// Who serves the port.
+    /// The keyless node that serves the port.
     node: Arc<Node>,
     shard: Shard,
-    /// What subscribers know; none before the first look, and while there is no group.
+    /// The view last published to subscribers; `None` before the first refresh or without a group.
     group_view: Option<GroupView>,
-    /// Its clients use TLS, and are given TLS ports.
+    /// Whether clients use TLS and are therefore given TLS ports.
     over_tls: bool,
 }
 
-/// One connection.
+/// A connection to the Sentinel port.
 pub struct PortClient {
     session: Session,
-    /// It has shown a password, or the node has none: it may change something.
+    /// Whether the client may run admin commands: it has authenticated, or no password is set.
     is_trusted: bool,
 }
 
-/// What the table of common commands says of those that only this port has.
+/// Placeholder entry that represents Sentinel-only commands in a [`Call`].
 static OWN: commands::Command = commands::Command {
     name: "sentinel",
     ..commands::Command::PLAIN
 };
 
 impl Port {
-    /// The port of `data`. `seed` decides all its random choices.
+    /// Creates the Sentinel port of `data_node`, seeding its RNGs with `seed`.
     pub fn new(data: Arc<Node>, seed: u64) -> Port {
         let params = data.params();
         let cluster_view = data.cluster.as_ref().map(Cluster::cluster_view);
-        // Clients know a Sentinel by the id of its run; this one is the node.
+        // Clients identify a Sentinel by its run ID, so use the node ID.
         let id = cluster_view.map_or_else(
             || data.run_id.clone(),
             |cluster_view| cluster_view.myself.to_hex(),
@@ -101,7 +101,7 @@ impl Port {
         }
     }
 
-    /// The same port for clients that use TLS.
+    /// Configures the port for TLS clients.
     #[must_use]
     pub fn over_tls(self) -> Port {
         Port {
@@ -110,19 +110,20 @@ impl Port {
         }
     }
 
-    /// Who serves the port: its connections, what they may do, and what they have done.
+    /// Returns the keyless node that holds the port's clients, ACL and counters.
     pub fn node(&self) -> &Arc<Node> {
         &self.node
     }
 
-    /// Whether anybody needs a password for the port, or for the node.
+    /// Returns whether the Sentinel port or the data port requires a password.
     pub fn has_password(&self) -> bool {
         !self.data.accounts.acl().is_open() || !self.node.accounts.acl().is_open()
     }
 
-    /// Looks at the group, and tells subscribers what is different; [`Port::take_parcels`] has the messages. Returns whether the
-    /// port is to be served: this node is of a group, and hears those who decide who leads it. Clients go on to another node
-    /// if its port is closed, and stay with one that answers.
+    /// Refreshes the group view and queues events for subscribers; see [`Port::take_deliveries`].
+    ///
+    /// Returns whether the port should be open: the node is in a group and can reach a quorum. Clients move to another
+    /// node only when a port is closed.
     pub fn look(&mut self) -> bool {
         self.follow_params();
         let (group_view, cluster_view) = self.see().unzip();
@@ -138,7 +139,7 @@ impl Port {
         is_known
     }
 
-    /// The group at this moment.
+    /// Builds the current view of the group.
     fn see(&self) -> Option<(GroupView, Arc<ClusterView>)> {
         let cluster = self.data.cluster.as_ref()?;
         let cluster_view = cluster.cluster_view();
@@ -166,7 +167,7 @@ impl Port {
         Some((group_view, cluster_view))
     }
 
-    /// Whether what the node believes of its group is known to be true, or was a moment ago.
+    /// Returns whether this node's view of the group is known to be current, or was very recently.
     fn may_tell(&self, cluster_view: &ClusterView) -> bool {
         let Some(cluster) = &self.data.cluster else {
             return false;
@@ -179,7 +180,7 @@ impl Port {
         may_decide && !listens && (cluster_view.is_current || cluster.may_lead(uptime_ms))
     }
 
-    /// A connection begins.
+    /// Registers a new connection.
     pub fn admit(&self, client: Arc<Client>) -> PortClient {
         self.node.clients.add(client.clone());
         PortClient {
@@ -188,19 +189,19 @@ impl Port {
         }
     }
 
-    /// A connection is over.
+    /// Unregisters a closed connection.
     pub fn forget(&mut self, visitor: &PortClient) {
         let id = visitor.session.id();
         self.shard.forget(id);
         self.node.clients.remove(id);
     }
 
-    /// What connections are to get beside replies.
+    /// Takes the queued push messages.
     pub fn take_parcels(&mut self) -> Vec<Parcel> {
         self.shard.take_parcels()
     }
 
-    /// Runs the first of `requests`, which must be the only one; says whether the connection goes on.
+    /// Runs the single request in `requests`. Returns `false` if the connection must be closed.
     pub fn run(
         &mut self,
         requests: Requests<'_>,
@@ -222,7 +223,7 @@ impl Port {
         true
     }
 
-    /// A command that every port has.
+    /// Runs a command that the data port also has.
     fn run_shared(
         &mut self,
         requests: Requests<'_>,
@@ -282,28 +283,27 @@ impl Port {
 }
 
 impl PortClient {
-    /// The connection, as others see it.
+    /// Returns the client's registry entry.
     pub fn client(&self) -> &Arc<Client> {
         &self.session.client
     }
 
-    /// Whether it may do more than to log in.
     pub fn is_authenticated(&self) -> bool {
         self.session.login.is_in()
     }
 }
 
 const NO_PASSWORD: Fault = Fault::new("NOAUTH Authentication required.");
-/// Seen only by those whose request was on its way when the port was closed.
+/// Returned only for requests that were in flight when the port closed.
 const NO_GROUP: Fault = Fault::new("ERR This node belongs to no group");
 
-/// Whether a command that every port has changes something, or tells of other clients.
+/// Returns whether a shared command is an admin command, which changes state or exposes other clients.
 fn changes(args: Args<'_>) -> bool {
     let found = commands::table::index().resolve(args);
     found.is_ok_and(|id| commands::table::entry(id).flags.contains(Flags::ADMIN))
 }
 
-/// In the order of every other port.
+/// Checks arity, authentication and subscriber mode, in the same order as the data port.
 fn allow(entry: &Entry, args: Args<'_>, visitor: &PortClient) -> Result<(), Fault> {
     index::check_arity(entry, args.len())?;
     let session = &visitor.session;

@@ -1,5 +1,5 @@
-//! The records of MASTER, REPLICAS and SENTINELS: names and values in the order in which clients read them by position. Values
-//! are bulk strings, numbers too.
+//! The records returned by SENTINEL MASTER, REPLICAS and SENTINELS. Field order matters, because some clients read by
+//! position. All values are bulk strings, including numbers.
 
 use almandine_cluster::failover::HAND_OVER_MS;
 use almandine_cluster::view::Verdict;
@@ -7,19 +7,19 @@ use almandine_protocol::Reply;
 
 use super::group_view::{GroupView, Instance};
 
-/// Whoever is told.
+/// Builds records for one client.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reader<'a> {
     pub(super) group_view: &'a GroupView,
-    /// The IP at which it has found this node.
+    /// The IP that the client connected to.
     pub(super) here: &'a str,
     /// Unix time in milliseconds.
     pub(super) now_ms: i64,
-    /// `cluster-node-timeout`: silence after which a node is taken for dead at the latest.
+    /// `cluster-node-timeout`: the longest silence before a node is considered down.
     pub(super) down_after_ms: u64,
 }
 
-/// Fields in their order.
+/// An ordered list of fields.
 #[derive(Debug, Default)]
 pub(super) struct Record(Vec<(&'static str, String)>);
 
@@ -28,7 +28,7 @@ impl Record {
         self.0.push((name, value.to_string()));
     }
 
-    /// A map, or in RESP2 names and values in turn.
+    /// Writes the record as a map, which is a flat array in RESP2.
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
         reply.map(self.0.len());
         for (name, value) in &self.0 {
@@ -43,8 +43,8 @@ impl Record {
     }
 }
 
-/// Clients look for these words anywhere in the text, so a healthy node has none but its role. A killed process is disconnected long
-/// before it is missed: node-redis waits for a new primary then, and else for the dead one, for ever.
+/// Builds the `flags` field. Clients match substrings, so a healthy node has only its role. A killed process is
+/// `disconnected` long before it is `s_down`; without that flag node-redis waits for the dead primary forever.
 fn flags(instance: &Instance, role: &'static str, is_failing_over: bool) -> String {
     let is_agreed = role == "master" && instance.verdict == Verdict::Failed;
     let flags = [
@@ -59,7 +59,7 @@ fn flags(instance: &Instance, role: &'static str, is_failing_over: bool) -> Stri
 }
 
 impl Reader<'_> {
-    /// MASTER.
+    /// Builds the record for SENTINEL MASTER.
     pub(super) fn primary(self) -> Record {
         let group_view = self.group_view;
         let primary = &group_view.primary;
@@ -70,12 +70,12 @@ impl Reader<'_> {
         record.add("num-other-sentinels", group_view.sentinels.len());
         record.add("quorum", group_view.quorum());
         record.add("failover-timeout", HAND_OVER_MS);
-        // All of them follow a new primary at once.
+        // All replicas switch to a new primary at once.
         record.add("parallel-syncs", group_view.replicas.len().max(1));
         record
     }
 
-    /// One of REPLICAS.
+    /// Builds one record for SENTINEL REPLICAS.
     pub(super) fn replica(self, replica: &Instance) -> Record {
         let primary = &self.group_view.primary;
         let name = format!("{}:{}", replica.host(self.here), replica.port);
@@ -95,7 +95,7 @@ impl Reader<'_> {
         record
     }
 
-    /// One of SENTINELS. Who votes for whom is a matter of the log, not of this protocol.
+    /// Builds one record for SENTINEL SENTINELS. The vote fields are placeholders, because elections use Raft.
     pub(super) fn sentinel(self, sentinel: &Instance) -> Record {
         let mut record = self.begin(sentinel, "sentinel", sentinel.node.to_string());
         record.add("last-hello-message", self.since(sentinel.heard_ms));
@@ -108,7 +108,7 @@ impl Reader<'_> {
         (self.now_ms - ms).max(0)
     }
 
-    /// What all records begin with.
+    /// Builds the leading fields that all records share.
     fn begin(self, instance: &Instance, role: &'static str, name: String) -> Record {
         let is_failing_over = role == "master" && self.group_view.is_failing_over();
         let heard = self.since(instance.heard_ms);

@@ -1,4 +1,4 @@
-//! The commands of a Sentinel port: some of every server, run as everywhere, and those that only this port has.
+//! The command table of the Sentinel port: commands shared with the data port, and Sentinel-only commands.
 
 use almandine_catalog::{Acl, Args, Command, Fault, Flags, Group, Run, index};
 
@@ -7,10 +7,11 @@ use super::general::{self, Listed};
 use super::group::{self, Handler, PortContext};
 use crate::commands::{Call, Outcome, table};
 
-/// A command that only this port has. [`Flags::ADMIN`]: it changes something, and needs a password if the node has one.
+/// A Sentinel-only command. With [`Flags::ADMIN`] it requires authentication if the node has a password.
 pub(super) type Entry = Command<Handler>;
 
-/// What works as on every other port. Redis's Sentinel has neither ECHO, QUIT nor SELECT, but checks of old send them.
+/// Commands that behave as on the data port. Redis Sentinel lacks ECHO, QUIT and SELECT, but older health checks send
+/// them.
 const SHARED: [&str; 12] = [
     "acl",
     "auth",
@@ -26,23 +27,23 @@ const SHARED: [&str; 12] = [
     "unsubscribe",
 ];
 
-/// What of CLIENT is about keys or holds commands back.
+/// CLIENT subcommands that are unavailable because they concern keys or pause commands.
 const LEFT_OUT: [&str; 5] = ["capa", "import-source", "no-touch", "pause", "unpause"];
 
-/// What a request asks for.
+/// The result of a command lookup.
 pub(super) enum Found {
     Shared,
     Own(&'static Entry),
 }
 
-/// The arity is not checked.
+/// Looks up the command of a request without checking its arity.
 pub(super) fn find(args: Args<'_>) -> Result<Found, Fault> {
     let name = args.get(0).unwrap_or_default();
     let is_it = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);
     if let Some(entry) = OWN.iter().find(|entry| is_it(entry.name)) {
         return find_within(entry, args).map(Found::Own);
     }
-    // Nobody has the others' names here, but those of no server at all are refused as everywhere.
+    // Hide the remaining data port commands. Unknown names fall through and get the usual error.
     if table::index().find(name).is_some() && !SHARED.iter().any(|known| is_it(known)) {
         return Err(index::unknown_command(args));
     }
@@ -64,7 +65,7 @@ fn find_within(entry: &'static Entry, args: Args<'_>) -> Result<&'static Entry, 
     found.ok_or_else(|| index::unknown_subcommand(args.at(0), word))
 }
 
-/// `masters` of `sentinel|masters`.
+/// Returns the subcommand part of a name, such as `masters` for `sentinel|masters`.
 fn own_name(entry: &Entry) -> &'static str {
     entry
         .name
@@ -72,14 +73,14 @@ fn own_name(entry: &Entry) -> &'static str {
         .map_or(entry.name, |(_, own)| own)
 }
 
-/// All that COMMAND lists, without subcommands.
+/// Returns the top-level commands that COMMAND lists.
 pub(super) fn listed() -> Vec<&'static dyn Listed> {
     let shared = SHARED.iter().filter_map(|name| shared(name.as_bytes()));
     let own = OWN.iter().map(|entry| entry as &dyn Listed);
     shared.chain(own).collect()
 }
 
-/// One of them, or of their subcommands by its full name.
+/// Looks up a command or subcommand by its full name.
 pub(super) fn named(name: &[u8]) -> Option<&'static dyn Listed> {
     let own = OWN
         .iter()
@@ -97,12 +98,12 @@ fn shared(name: &[u8]) -> Option<&'static dyn Listed> {
     SHARED.contains(&top).then_some(command as &dyn Listed)
 }
 
-/// The container alone.
+/// Handles SENTINEL without a subcommand.
 fn container(_: &PortContext<'_>, _: &mut Call<'_>) -> Outcome {
     Err(Fault::arity("sentinel"))
 }
 
-/// What most entries have in common.
+/// Defaults for the table entries.
 const ASKS: Entry = Command {
     arity: 3,
     flags: Flags::empty(),
@@ -124,7 +125,6 @@ const CHANGES: Entry = Command {
     ..ASKS
 };
 
-/// See [`Entry`].
 static OWN: &[Entry] = &[
     Command {
         name: "command",

@@ -1,4 +1,4 @@
-//! Commands that took long, asked much or answered much: SLOWLOG and COMMANDLOG.
+//! SLOWLOG and COMMANDLOG: slow commands, large requests and large replies.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,17 +8,14 @@ use almandine_catalog::{Args, Command, Description, Flags, Secrets};
 
 use super::Done;
 
-/// What stands in place of a password.
+/// Replacement for secret arguments.
 const REDACTED: &[u8] = b"(redacted)";
 
-/// Which log.
+/// The type of a command log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// By time.
     Slow,
-    /// By the size of the request.
     LargeRequest,
-    /// By the size of the reply.
     LargeReply,
 }
 
@@ -29,25 +26,24 @@ pub struct CommandLog {
     kept: Kept,
 }
 
-/// How much of a request an entry keeps.
+/// Limits on how much of a request an entry stores.
 #[derive(Debug, Clone, Copy, Default)]
 struct Kept {
-    /// Arguments; the last one tells how many there were more.
+    /// Maximum number of arguments, including the marker for omitted ones.
     arguments: usize,
-    /// Bytes of an argument.
+    /// Maximum bytes per argument.
     bytes: usize,
 }
 
-/// An entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Rises with every entry of its log, never reused.
+    /// Increases with every entry in its log and is never reused.
     pub id: u64,
-    /// When the command was over, Unix time in seconds.
+    /// Completion time in Unix seconds.
     pub time_s: i64,
     /// Microseconds or bytes.
     pub value: u64,
-    /// The request, shortened.
+    /// The request, truncated and redacted.
     pub args: Vec<Vec<u8>>,
     /// Address of the client.
     pub peer: String,
@@ -60,13 +56,13 @@ struct Log {
     /// Newest first.
     entries: VecDeque<Entry>,
     next_id: u64,
-    /// From which value on a command is logged; none = never.
+    /// Minimum value to log, or `None` if the log is disabled.
     threshold: Option<u64>,
     length_max: usize,
 }
 
 impl Kind {
-    /// By the name COMMANDLOG uses, in any letter case.
+    /// Parses a COMMANDLOG type name, ignoring case.
     pub fn parse(name: &[u8]) -> Option<Kind> {
         match name.to_ascii_lowercase().as_slice() {
             b"slow" => Some(Kind::Slow),
@@ -78,7 +74,7 @@ impl Kind {
 }
 
 impl CommandLog {
-    /// Parameters have changed.
+    /// Applies new parameters.
     pub fn configure(&mut self, params: &Params) {
         let settings = [
             (params.slowlog_log_slower_than, params.slowlog_max_len),
@@ -109,7 +105,7 @@ impl CommandLog {
         self.logs[Kind::Slow as usize].wants(micros(took))
     }
 
-    /// Logs a command that is done where it belongs.
+    /// Adds a finished command to every log whose threshold it reaches.
     pub fn consider(&mut self, command: &Description, done: &Done<'_>) {
         let values = [
             micros(done.took),
@@ -128,20 +124,20 @@ impl CommandLog {
         self.logs[kind as usize].entries.iter()
     }
 
-    /// Hands out the entries of all logs.
+    /// Removes and returns the entries of all logs.
     pub fn take(&mut self) -> [VecDeque<Entry>; 3] {
         let logs = self.logs.each_mut();
         logs.map(|log| std::mem::take(&mut log.entries))
     }
 
-    /// Adds entries of other logs, under ids of its own.
+    /// Adds entries from another shard, assigning new IDs.
     pub fn absorb(&mut self, entries: [VecDeque<Entry>; 3]) {
         for (log, entries) in self.logs.iter_mut().zip(entries) {
             entries.into_iter().rev().for_each(|entry| log.add(entry));
         }
     }
 
-    /// Empties a log; the ids go on.
+    /// Empties a log without resetting its IDs.
     pub fn reset(&mut self, kind: Kind) {
         self.logs[kind as usize].entries.clear();
     }
@@ -167,7 +163,7 @@ impl Log {
         });
     }
 
-    /// As the newest; it gets the next id.
+    /// Inserts `entry` as the newest, with the next ID.
     fn add(&mut self, entry: Entry) {
         let id = self.next_id;
         self.entries.push_front(Entry { id, ..entry });
@@ -180,7 +176,7 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The arguments with passwords made out.
+/// Returns the arguments with secrets redacted.
 pub fn without_secrets<'a, H>(
     command: &'a Command<H>,
     args: Args<'a>,
@@ -192,7 +188,7 @@ pub fn without_secrets<'a, H>(
 }
 
 impl Kept {
-    /// The arguments as they are logged: not too many, not too long, no passwords.
+    /// Returns the arguments as they are logged: truncated and redacted.
     fn shorten(self, command: &Description, args: Args<'_>) -> Vec<Vec<u8>> {
         let kept = match args.len() > self.arguments {
             true => self.arguments.saturating_sub(1),
@@ -217,7 +213,7 @@ impl Kept {
     }
 }
 
-/// Whether argument `i` tells a password.
+/// Returns whether argument `i` is a credential.
 fn is_secret<H>(command: &Command<H>, args: Args<'_>, i: usize) -> bool {
     let follows = |word: &str, by: usize| args.is(i.wrapping_sub(by), word);
     match command.secrets {
@@ -288,7 +284,7 @@ mod tests {
         })
     }
 
-    /// A log that has seen GET k take each of these times.
+    /// Returns a log after one `GET k` for each duration in `times` (microseconds).
     fn log_after(params: &Params, times: &[u64]) -> CommandLog {
         let (mut log, client) = (CommandLog::default(), client());
         log.configure(params);

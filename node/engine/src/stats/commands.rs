@@ -1,18 +1,18 @@
-//! What each command has done: INFO commandstats and latencystats, LATENCY HISTOGRAM.
+//! Per-command statistics for INFO commandstats, INFO latencystats and LATENCY HISTOGRAM.
 
 use std::time::Duration;
 
 use almandine_catalog::CommandId;
 use hdrhistogram::Histogram;
 
-/// Times are kept with two digits, from a nanosecond to a second; longer ones count as a second. As Redis does, so that
-/// the same tools draw the same curves.
+/// Histograms cover 1 ns to 1 s with two significant digits, and longer times are clamped. This matches Redis, so tools
+/// show the same distributions.
 const LONGEST_NS: u64 = 1_000_000_000;
 const DIGITS: u8 = 2;
-/// The first step of a distribution, nanoseconds; every further one is twice as long.
+/// Upper bound of the first step of a distribution. Each further step doubles it.
 const FIRST_STEP_NS: u64 = 1024;
 
-/// The statistics of all commands, by their numbers.
+/// Statistics of all commands, indexed by command ID.
 #[derive(Debug)]
 pub struct CommandStats {
     rows: Box<[Row]>,
@@ -24,27 +24,25 @@ pub struct CommandStats {
 /// The statistics of one command.
 #[derive(Debug, Default)]
 pub struct Row {
-    /// How often it ran.
     pub calls: u64,
     nanos: u64,
-    /// How often it was refused before it ran.
+    /// Calls rejected before execution.
     pub rejected: u64,
-    /// How often it answered with an error.
+    /// Calls that returned an error.
     pub failed: u64,
     histogram: Option<Box<Histogram<u64>>>,
 }
 
-/// How long the calls of a command took.
+/// The cumulative latency distribution of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Distribution {
-    /// How many calls are in it.
     pub calls: u64,
-    /// Pairs: microseconds, and how many calls took no longer. Steps without a call of their own are left out.
+    /// Upper bounds in microseconds with cumulative call counts. Empty steps are omitted.
     pub steps: Vec<(u64, u64)>,
 }
 
 impl CommandStats {
-    /// Nothing is counted yet of so many commands.
+    /// Creates empty statistics for `commands` command IDs.
     pub fn new(commands: usize) -> Self {
         let rows = std::iter::repeat_with(Row::default);
         CommandStats {
@@ -54,7 +52,7 @@ impl CommandStats {
         }
     }
 
-    /// A command ran `count` times and took `each` time.
+    /// Records `count` calls with a duration of `each`.
     pub fn record(&mut self, id: CommandId, count: u64, each: Duration) {
         let nanos = u64::try_from(each.as_nanos()).unwrap_or(u64::MAX);
         let row = &mut self.rows[id.index()];
@@ -68,43 +66,42 @@ impl CommandStats {
         }
     }
 
-    /// A script has called a command; the time is the script's.
+    /// Counts a call from a script. Its time is attributed to the script.
     pub fn count_called(&mut self, id: CommandId) {
         self.rows[id.index()].calls += 1;
         self.calls += 1;
     }
 
-    /// A command has run that is none of the table.
+    /// Counts a command that is not in the command table.
     pub(crate) fn count_other(&mut self) {
         self.calls += 1;
     }
 
-    /// A command was refused.
+    /// Counts a call rejected before execution.
     pub fn rejected(&mut self, id: CommandId) {
         self.rows[id.index()].rejected += 1;
     }
 
-    /// A command answered with an error.
+    /// Counts a call that returned an error.
     pub fn failed(&mut self, id: CommandId) {
         self.rows[id.index()].failed += 1;
     }
 
-    /// Calls of all commands.
+    /// Returns the total number of calls.
     pub fn calls(&self) -> u64 {
         self.calls
     }
 
-    /// Time of all calls, microseconds.
+    /// Returns the total execution time in microseconds.
     pub fn micros(&self) -> u64 {
         self.rows.iter().map(|row| row.nanos).sum::<u64>() / 1000
     }
 
-    /// The statistics of one command.
     pub fn row(&self, id: CommandId) -> &Row {
         &self.rows[id.index()]
     }
 
-    /// Hands out what was recorded, and begins anew.
+    /// Returns the statistics and resets them.
     pub fn take(&mut self) -> CommandStats {
         let fresh = CommandStats {
             tracks_latency: self.tracks_latency,
@@ -113,7 +110,7 @@ impl CommandStats {
         std::mem::replace(self, fresh)
     }
 
-    /// Adds what was recorded elsewhere.
+    /// Adds the statistics of another shard.
     pub fn absorb(&mut self, other: &CommandStats) {
         self.calls += other.calls;
         for (row, other) in self.rows.iter_mut().zip(&other.rows) {
@@ -121,7 +118,6 @@ impl CommandStats {
         }
     }
 
-    /// Back to nothing.
     pub fn reset(&mut self) {
         self.rows.fill_with(Row::default);
         self.calls = 0;
@@ -141,27 +137,27 @@ impl Row {
         }
     }
 
-    /// Whether there is nothing to tell of the command.
+    /// Returns whether nothing was recorded for the command.
     pub fn is_empty(&self) -> bool {
         self.calls == 0 && self.rejected == 0 && self.failed == 0
     }
 
-    /// Time of all calls.
+    /// Returns the total execution time in microseconds.
     pub fn micros(&self) -> u64 {
         self.nanos / 1000
     }
 
-    /// Mean time of a call, microseconds.
+    /// Returns the mean execution time in microseconds.
     pub fn micros_each(&self) -> f64 {
         self.nanos as f64 / 1000.0 / self.calls.max(1) as f64
     }
 
-    /// The distribution of the times, if any was kept.
+    /// Returns the latency distribution, if latency was tracked.
     pub fn distribution(&self) -> Option<Distribution> {
         self.histogram.as_deref().map(distribution)
     }
 
-    /// The time below which `percentile` of the calls stayed, microseconds, if any time was kept.
+    /// Returns the latency at `percentile` in microseconds, if latency was tracked.
     pub fn percentile(&self, percentile: f64) -> Option<f64> {
         let histogram = self.histogram.as_deref()?;
         Some(histogram.value_at_percentile(percentile) as f64 / 1000.0)
@@ -172,8 +168,8 @@ fn new_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LONGEST_NS, DIGITS).expect("the bounds are constants that fit")
 }
 
-/// Steps at powers of two; the value in a bucket of the histogram is known no better than the bucket is wide, hence a
-/// step shows the upper end of its bucket.
+/// Groups the histogram into power-of-two steps. Values are only as precise as their bucket, so each step reports its
+/// bucket's upper bound.
 fn distribution(histogram: &Histogram<u64>) -> Distribution {
     let mut buckets = histogram.iter_recorded().peekable();
     let (mut steps, mut seen, mut step_ns) = (Vec::new(), 0, FIRST_STEP_NS);
@@ -204,7 +200,7 @@ mod tests {
 
     #[test]
     fn a_distribution_has_the_steps_of_redis() {
-        // Redis's answers to LATENCY HISTOGRAM are 1, 2, 4, 8, 16, 33, 66, ... microseconds.
+        // LATENCY HISTOGRAM in Redis has steps of 1, 2, 4, 8, 16, 33, 66, ... microseconds.
         let mut stats = CommandStats::new(table::index().count());
         for exponent in 0..=20 {
             let nanos = FIRST_STEP_NS << exponent;

@@ -1,13 +1,12 @@
-//! Error replies, counted by their first word: INFO errorstats.
+//! INFO errorstats: error replies counted by error code.
 
 use std::collections::BTreeMap;
 
-/// Different words counted; scripts may invent any number of them.
+/// Maximum number of distinct codes, since scripts can make up any number.
 const WORDS_MAX: usize = 128;
-/// Under which the others are counted together.
+/// The code under which all further codes are counted.
 const OVERFLOW: &str = "ERRORSTATS_OVERFLOW";
 
-/// See the module.
 #[derive(Debug, Clone, Default)]
 pub struct ErrorStats {
     by_code: BTreeMap<Box<str>, u64>,
@@ -15,12 +14,12 @@ pub struct ErrorStats {
 }
 
 impl ErrorStats {
-    /// An error reply that begins with `code`.
+    /// Counts one error reply.
     pub fn count(&mut self, code: &str) {
         self.count_many(code, 1);
     }
 
-    /// Several of them.
+    /// Counts several error replies with the same code.
     pub fn count_many(&mut self, code: &str, replies: u64) {
         self.total += replies;
         if let Some(count) = self.by_code.get_mut(code) {
@@ -34,12 +33,12 @@ impl ErrorStats {
         *self.by_code.entry(code.into()).or_default() += replies;
     }
 
-    /// All error replies.
+    /// Returns the total number of error replies.
     pub fn total(&self) -> u64 {
         self.total
     }
 
-    /// Code words and how often each was replied, in alphabetical order.
+    /// Iterates over codes and counts in alphabetical order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
         self.by_code.iter().map(|(code, count)| (&**code, *count))
     }

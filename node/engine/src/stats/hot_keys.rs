@@ -1,7 +1,7 @@
-//! Which keys cost most: a measurement that HOTKEYS begins and ends.
+//! HOTKEYS: finds the keys that use the most CPU time or network bytes.
 //!
-//! As many keys are remembered as fit; a further one takes the place of the cheapest and begins with what that has cost ("space
-//! saving"). So a key that is among the hot ones is never missed, and what is told of it may be too much, never too little.
+//! Uses the Space-Saving algorithm: when the table is full, a new key replaces the cheapest one and inherits its cost.
+//! A hot key is therefore never missed, and its cost may be overestimated but never underestimated.
 
 use std::collections::HashMap;
 
@@ -10,34 +10,33 @@ use almandine_catalog::{Args, Description, keys};
 use super::Done;
 use super::process::CpuTime;
 
-/// Keys that are remembered for each that is shown.
+/// Number of keys tracked for each key reported.
 const REMEMBERED: usize = 8;
 
-/// What is measured, and of which keys.
+/// The options of a HOTKEYS session.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Plan {
-    /// Processor time.
+    /// Whether to rank by CPU time.
     pub cpu: bool,
-    /// Bytes of requests and replies.
+    /// Whether to rank by request and reply bytes.
     pub net: bool,
-    /// Keys to show.
+    /// Number of keys to report.
     pub count: usize,
-    /// When it ends by itself, Unix time in milliseconds.
+    /// Automatic stop time in Unix milliseconds.
     pub until_ms: Option<i64>,
-    /// One command in so many is looked at.
+    /// One in `ratio` commands is sampled.
     pub ratio: u64,
 }
 
-/// See the module. Of a node with several shards each counts; the first one is told by the others and answers.
+/// A HOTKEYS session. On a multi-shard node each shard counts separately and the first merges the results.
 #[derive(Debug, Default)]
 pub struct HotKeys {
-    /// As it was ordered.
     pub plan: Plan,
-    /// When it began, Unix time in milliseconds.
+    /// Start time in Unix milliseconds.
     pub began_ms: i64,
-    /// When it ended; none = it goes on.
+    /// Stop time, or `None` while running.
     pub ended_ms: Option<i64>,
-    /// Time of the process since the beginning.
+    /// Process CPU time: the reading at the start while running, and the amount used once stopped.
     pub process: CpuTime,
     /// Microseconds of all commands.
     pub micros: u64,
@@ -54,7 +53,7 @@ struct Ranking {
 }
 
 impl HotKeys {
-    /// A measurement begins.
+    /// Starts a session.
     pub fn new(plan: Plan, now_ms: i64) -> Self {
         HotKeys {
             process: CpuTime::of_process(),
@@ -62,7 +61,7 @@ impl HotKeys {
         }
     }
 
-    /// What another shard counts for a measurement that the first one began then.
+    /// Creates another shard's counters for a session that the first shard started at `started_ms`.
     pub fn beside(plan: Plan, began_ms: i64) -> Self {
         HotKeys {
             plan,
@@ -71,13 +70,13 @@ impl HotKeys {
         }
     }
 
-    /// What was counted since the last call.
+    /// Returns the counts and resets them.
     pub fn take(&mut self) -> Self {
         let fresh = HotKeys::beside(self.plan, self.began_ms);
         std::mem::replace(self, fresh)
     }
 
-    /// Adds what another shard has counted.
+    /// Adds the counts of another shard.
     pub fn absorb(&mut self, other: HotKeys) {
         self.micros = self.micros.saturating_add(other.micros);
         self.bytes = self.bytes.saturating_add(other.bytes);
@@ -86,12 +85,12 @@ impl HotKeys {
         self.by_net.absorb(other.by_net, most);
     }
 
-    /// Whether it goes on.
+    /// Returns whether the session is running.
     pub fn is_on(&self, now_ms: i64) -> bool {
         self.ended_ms.is_none() && self.plan.until_ms.is_none_or(|until| now_ms < until)
     }
 
-    /// It ends, unless it has ended before.
+    /// Stops the session if it has not been stopped yet.
     pub fn end(&mut self, now_ms: i64) {
         let end = self.plan.until_ms.map_or(now_ms, |until| until.min(now_ms));
         if self.ended_ms.is_none() {
@@ -104,7 +103,7 @@ impl HotKeys {
         }
     }
 
-    /// A command is done.
+    /// Records a finished command.
     pub fn count(&mut self, command: &Description, done: &Done<'_>) {
         let micros = u64::try_from(done.took.as_micros()).unwrap_or(u64::MAX);
         let bytes = (done.request_bytes + done.reply_bytes) as u64;
@@ -116,10 +115,10 @@ impl HotKeys {
         }
     }
 
-    /// All keys of a command bear its costs together.
+    /// Divides a command's cost evenly among its keys.
     fn share(&mut self, command: &Description, args: Args<'_>, micros: u64, bytes: u64) {
         let mut keys = Vec::new();
-        // What has no clear keys has been refused.
+        // If the keys cannot be extracted, the command has been rejected.
         let _ = keys::each(command, args, |key| keys.extend(args.get(key.at)));
         let (count, most) = (keys.len().max(1) as u64, self.plan.count * REMEMBERED);
         for key in keys {
@@ -132,12 +131,12 @@ impl HotKeys {
         }
     }
 
-    /// The keys that took most time, in microseconds.
+    /// Returns the top keys by CPU time in microseconds.
     pub fn by_cpu(&self) -> Vec<(&[u8], u64)> {
         self.by_cpu.highest(self.plan.count)
     }
 
-    /// The keys with most bytes.
+    /// Returns the top keys by network bytes.
     pub fn by_net(&self) -> Vec<(&[u8], u64)> {
         self.by_net.highest(self.plan.count)
     }

@@ -1,4 +1,4 @@
-//! Events that took long: LATENCY LATEST, HISTORY, RESET, GRAPH, DOCTOR.
+//! The latency monitor behind LATENCY LATEST, HISTORY, RESET, GRAPH and DOCTOR.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -7,39 +7,37 @@ use std::time::Duration;
 pub const FAST_COMMAND: &str = "fast-command";
 /// Any other command.
 pub const COMMAND: &str = "command";
-/// A round of the search for expired keys.
+/// An active expiry cycle.
 pub const EXPIRE_CYCLE: &str = "expire-cycle";
-/// Making room before a command.
+/// Eviction before a command.
 pub const EVICTION_CYCLE: &str = "eviction-cycle";
-/// Removing one key to make room.
+/// Eviction of a single key.
 pub const EVICTION_DEL: &str = "eviction-del";
 
-/// Samples kept of an event.
+/// Maximum number of samples per event.
 const SAMPLES_MAX: usize = 160;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct LatencyMonitor {
-    /// `latency-monitor-threshold`; 0 = nothing is kept.
+    /// `latency-monitor-threshold`; 0 disables the monitor.
     pub threshold_ms: u64,
     events: BTreeMap<&'static str, Series>,
 }
 
-/// What is known of one event.
+/// The history of one event.
 #[derive(Debug, Default)]
 pub struct Series {
     /// Oldest first, at most one a second.
     samples: VecDeque<Sample>,
-    /// The longest ever, milliseconds.
+    /// The all-time maximum.
     pub worst_ms: u64,
 }
 
-/// The longest time of an event within a second.
+/// The maximum latency of an event within one second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sample {
     /// Unix time in seconds.
     pub time_s: i64,
-    /// How long.
     pub took_ms: u64,
 }
 
@@ -48,14 +46,13 @@ pub struct Sample {
 pub struct Summary {
     /// Mean, milliseconds.
     pub mean_ms: u64,
-    /// Mean distance from the mean, milliseconds.
+    /// Mean absolute deviation.
     pub deviation_ms: u64,
-    /// Since the oldest sample, seconds; at least one.
+    /// Seconds since the oldest sample, at least 1.
     pub period_s: i64,
 }
 
 impl LatencyMonitor {
-    /// Nothing has happened yet.
     pub fn new(threshold_ms: u64) -> Self {
         LatencyMonitor {
             threshold_ms,
@@ -63,7 +60,7 @@ impl LatencyMonitor {
         }
     }
 
-    /// An event took this long.
+    /// Records an event if it reaches the threshold.
     #[inline]
     pub fn watch(&mut self, event: &'static str, took: Duration, now_ms: i64) {
         if self.threshold_ms > 0 && took.as_millis() >= u128::from(self.threshold_ms) {
@@ -72,13 +69,13 @@ impl LatencyMonitor {
         }
     }
 
-    /// Hands out what was kept, and begins anew.
+    /// Returns the samples and resets the monitor.
     pub fn take(&mut self) -> LatencyMonitor {
         let fresh = LatencyMonitor::new(self.threshold_ms);
         std::mem::replace(self, fresh)
     }
 
-    /// Adds what was kept elsewhere.
+    /// Adds the samples of another shard.
     pub fn absorb(&mut self, other: &LatencyMonitor) {
         for (event, series) in other.events() {
             for Sample { time_s, took_ms } in series.samples() {
@@ -102,17 +99,17 @@ impl LatencyMonitor {
         }
     }
 
-    /// The events that have happened, by name.
+    /// Iterates over the recorded events in name order.
     pub fn events(&self) -> impl ExactSizeIterator<Item = (&'static str, &Series)> {
         self.events.iter().map(|(event, series)| (*event, series))
     }
 
-    /// One of them.
+    /// Returns the history of `event`.
     pub fn series(&self, event: &[u8]) -> Option<&Series> {
         self.events.get(std::str::from_utf8(event).ok()?)
     }
 
-    /// Forgets an event, its name in any letter case, or all of them; says how many.
+    /// Resets one event (ignoring case) or all of them. Returns the number reset.
     pub fn reset(&mut self, event: Option<&[u8]>) -> usize {
         let before = self.events.len();
         self.events.retain(|name, _| {
@@ -123,12 +120,12 @@ impl LatencyMonitor {
 }
 
 impl Series {
-    /// Oldest first.
+    /// Returns the samples, oldest first.
     pub fn samples(&self) -> impl DoubleEndedIterator<Item = Sample> + ExactSizeIterator {
         self.samples.iter().copied()
     }
 
-    /// What the doctor tells of it.
+    /// Summarizes the series for LATENCY DOCTOR.
     pub fn summary(&self, now_s: i64) -> Summary {
         let count = self.samples.len().max(1) as u64;
         let mean_ms = self.samples().map(|sample| sample.took_ms).sum::<u64>() / count;

@@ -1,8 +1,8 @@
-//! How long commands take. A look at the clock costs as much as a quarter of a GET, so quick commands are measured
-//! together: a run of them ends with one look, and the time is shared equally among them.
+//! Command timing. A clock read costs a quarter of a GET, so consecutive quick commands are timed together as a run:
+//! one read ends the run, and its time is divided equally among them.
 //!
 //! ```text
-//!   GET GET SET GET │ LRANGE │ GET GET │          │ = a look at the clock
+//!   GET GET SET GET │ LRANGE │ GET GET │          │ = a clock read
 //!   └── 4 quick ──┘   alone    └ 2 ──┘
 //! ```
 
@@ -13,82 +13,80 @@ use almandine_catalog::{CommandId, CommandIndex, Description, Flags};
 
 use super::commands::CommandStats;
 
-/// A request or reply beyond this takes time of its own, bytes.
+/// Commands with a request or reply larger than this many bytes are timed individually.
 const LARGE: usize = 16 * 1024;
 
-/// See the module.
+/// Times the commands of a shard.
 #[derive(Debug)]
 pub struct Meter {
     index: &'static CommandIndex,
-    /// What is measured alone.
     pub limits: Limits,
-    /// The end of what is booked: the open run began here.
+    /// End of the time already accounted for, and start of the open run.
     since: Instant,
-    /// Since then something happened that is nobody's time.
+    /// The time after `since` must not be charged to any command.
     is_stale: bool,
-    /// The bytes of the batch.
+    /// Size of the current batch.
     bytes: usize,
-    /// Every quick command joins the run: no request is too long, and no time is to be left out.
+    /// Fast path: every quick command joins the run, because no request can be too large and the meter is not paused.
     all_join: bool,
-    /// By command.
+    /// Indexed by command ID.
     cells: Box<[Cell]>,
-    /// The commands of which there are any in the open run.
+    /// The distinct commands in the open run.
     ids: Vec<CommandId>,
-    /// Number of the batch's request with which the open run began.
+    /// Index in the batch of the open run's first request.
     first: usize,
-    /// Where the running batch began.
+    /// Start time of the current batch.
     begun: Instant,
-    /// Batches, and the time they took.
     pub batches: Batches,
 }
 
-/// What the meter knows of a command.
+/// Per-command state.
 #[derive(Debug, Clone, Copy)]
 struct Cell {
-    /// How many of it are in the open run.
+    /// Number of calls in the open run.
     count: u32,
-    /// Whether it may join a run.
+    /// Whether the command may join a run.
     is_quick: bool,
 }
 
-/// How much the shard has worked.
+/// The number and duration of the batches that a shard has run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Batches {
-    /// How often it was given a batch.
     pub count: u64,
-    /// How long they took together.
+    /// Total duration.
     pub took: Duration,
 }
 
-/// Commands that are measured alone whatever they are.
+/// Conditions under which even quick commands are timed individually.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// All of them.
+    /// Time every command individually.
     pub everything: bool,
-    /// Those with longer requests, bytes.
+    /// Maximum request size in a run, in bytes.
     pub request: usize,
-    /// Those with longer replies, bytes.
+    /// Maximum reply size in a run, in bytes.
     pub reply: usize,
 }
 
-/// A run that is closed.
+/// A closed run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Run {
-    /// Commands.
+    /// Number of commands.
     pub count: u64,
-    /// Time of each.
+    /// Time attributed to each command.
     pub share: Duration,
 }
 
 impl Batches {
-    /// How long they took together, microseconds.
+    /// Returns the total duration in microseconds.
     pub fn micros(self) -> u64 {
         u64::try_from(self.took.as_micros()).unwrap_or(u64::MAX)
     }
 }
 
 impl Limits {
-    /// A log of commands faster than a millisecond, and the monitor of latency, want to know each command's own time.
+    /// Derives the limits. A slow log threshold below 1 ms and the latency monitor both need every command timed
+    /// individually.
     pub fn new(params: &Params) -> Self {
         let larger_than = |threshold: i64| match usize::try_from(threshold) {
             Ok(bytes) => LARGE.min(bytes.saturating_sub(1)),
@@ -104,7 +102,6 @@ impl Limits {
 }
 
 impl Meter {
-    /// Nothing is measured yet.
     pub fn new(index: &'static CommandIndex, now: Instant) -> Self {
         let idle = Cell {
             count: 0,
@@ -127,7 +124,7 @@ impl Meter {
         meter
     }
 
-    /// Other limits hold from now on.
+    /// Applies new limits.
     pub fn configure(&mut self, limits: Limits) {
         self.limits = limits;
         self.all_join = false;
@@ -136,7 +133,7 @@ impl Meter {
         }
     }
 
-    /// A batch of so many bytes begins with its request number `first`.
+    /// Starts timing a batch of size `bytes` at request index `first`.
     pub fn begin(&mut self, now: Instant, first: usize, bytes: usize) {
         debug_assert!(self.is_empty(), "a batch closes its runs");
         (self.since, self.is_stale, self.first) = (now, false, first);
@@ -144,39 +141,40 @@ impl Meter {
         self.all_join = bytes <= self.limits.request;
     }
 
-    /// The batch is over.
+    /// Records the end of the batch.
     pub fn end(&mut self) {
         debug_assert!(self.is_empty(), "a batch closes its runs");
         self.batches.count += 1;
         self.batches.took += self.since.saturating_duration_since(self.begun);
     }
 
-    /// What passes until the next command is nobody's time. There is no open run.
+    /// Excludes the time until the next command. No run may be open.
     pub fn pause(&mut self) {
         debug_assert!(self.is_empty(), "the run is closed first");
         (self.is_stale, self.all_join) = (true, false);
     }
 
-    /// Whether the clock must be looked at before the next command: see [`Meter::resume`].
+    /// Returns whether [`Meter::resume`] must be called before the next command.
     #[inline]
     pub fn is_paused(&self) -> bool {
         self.is_stale
     }
 
-    /// The next command begins now.
+    /// Restarts timing at `now`.
     pub fn resume(&mut self, now: Instant) {
         (self.since, self.is_stale) = (now, false);
         self.all_join = self.bytes <= self.limits.request;
     }
 
-    /// Whether a command joins a run, given how long its request is. After a pause none does: the clock is to be looked at.
+    /// Returns whether a command may join a run. None may while the meter is paused, because the clock must be read
+    /// first.
     #[inline]
     pub fn joins(&self, id: CommandId, request_bytes: impl FnOnce() -> usize) -> bool {
         self.cells[id.index()].is_quick
             && (self.all_join || (!self.is_stale && request_bytes() <= self.limits.request))
     }
 
-    /// The command of request `i` has run, and is a part of the open run.
+    /// Adds the executed request `i` to the open run.
     #[inline]
     pub fn join(&mut self, id: CommandId, i: usize) {
         let cell = &mut self.cells[id.index()];
@@ -195,18 +193,18 @@ impl Meter {
         self.ids.is_empty()
     }
 
-    /// How many commands are in the open run.
+    /// Returns the number of commands in the open run.
     fn total(&self) -> u32 {
         let counts = self.ids.iter().map(|id| self.cells[id.index()].count);
         counts.sum()
     }
 
-    /// The requests of the open run, by number: its commands follow one another.
+    /// Returns the request indexes of the open run, which are contiguous.
     pub fn requests(&self) -> std::ops::Range<usize> {
         self.first..self.first + self.total() as usize
     }
 
-    /// A command that is measured alone is over; says how long it took.
+    /// Returns the duration of an individually timed command that ended at `now`.
     pub fn lap(&mut self, now: Instant) -> Duration {
         debug_assert!(self.is_empty(), "the run is closed before");
         let took = now.saturating_duration_since(self.since);
@@ -214,7 +212,7 @@ impl Meter {
         took
     }
 
-    /// Closes the open run and books it.
+    /// Closes the open run and records it in `commands`.
     pub fn close(&mut self, now: Instant, commands: &mut CommandStats) -> Run {
         let (elapsed, total) = (now.saturating_duration_since(self.since), self.total());
         let share = elapsed / total.max(1);
@@ -230,9 +228,9 @@ impl Meter {
     }
 }
 
-/// FAST is Redis's word for commands that never take long by themselves. SET has not got it, because it may free an old
-/// value; here that is done elsewhere, so single steps on a key are quick too. A command that waits takes its time, and
-/// one that governs the server is worth a look at the clock.
+/// Returns whether a command may be timed as part of a run. That covers FAST commands and O(1) commands on keys: Redis
+/// does not flag SET as FAST because it may free a large value, but here that happens in the background. Blocking and
+/// admin commands are always timed individually.
 fn is_quick(command: &Description) -> bool {
     let flags = command.flags;
     let is_short =

@@ -1,14 +1,14 @@
-//! What the node counts of itself: INFO, SLOWLOG, COMMANDLOG, LATENCY and MEMORY read it, CONFIG RESETSTAT empties it.
+//! Statistics for INFO, SLOWLOG, COMMANDLOG, LATENCY and MEMORY. Reset by CONFIG RESETSTAT.
 //!
 //! ```text
-//!   meter.rs       how long commands take, without a look at the clock for each
-//!   commands.rs    calls, time, refusals of each command       errors.rs   error replies by code word
-//!   commandlog.rs  slow commands, large requests and replies   latency.rs  events that took long
-//!   rates.rs       what happens per second                 tally.rs   what another shard has counted
-//!   traffic.rs     what the threads of the connections count   process.rs  what the system knows of the process
+//!   meter.rs       command timing without a clock read per command
+//!   commands.rs    per-command calls, time and failures        errors.rs   error replies by code
+//!   commandlog.rs  slow commands, large requests and replies   latency.rs  latency spikes
+//!   rates.rs       per-second rates                            delta.rs    statistics from other shards
+//!   traffic.rs     per-thread network counters                 process.rs  process statistics from the OS
 //! ```
 //!
-//! A [`Stats`] belongs to a shard and its thread: counting costs no atomic. Only [`traffic::Traffic`] is shared.
+//! Each [`Stats`] is owned by one shard, so counting needs no atomics. Only [`traffic::Traffic`] is shared.
 
 pub mod commandlog;
 pub mod commands;
@@ -39,12 +39,12 @@ use self::traffic::Traffic;
 use crate::clients::Client;
 use crate::process::memory;
 
-/// How often rates and the peak of memory are sampled.
+/// Sampling interval for rates and peak memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// The statistics of one shard.
 pub struct Stats {
-    /// The commands that are counted.
+    /// The command table.
     pub index: &'static CommandIndex,
     /// Calls and times.
     pub commands: CommandStats,
@@ -52,74 +52,68 @@ pub struct Stats {
     pub errors: ErrorStats,
     /// SLOWLOG and COMMANDLOG.
     pub log: CommandLog,
-    /// HOTKEYS: the measurement that goes on, or the last one.
+    /// The running or most recent HOTKEYS session.
     pub hot_keys: Option<Box<HotKeys>>,
     /// LATENCY.
     pub latency: LatencyMonitor,
-    /// What happens per second.
     pub rates: Rates,
-    /// The running measurement.
+    /// Times the commands of the current batch.
     pub meter: Meter,
-    /// Keys and lookups.
     pub keyspace: Keyspace,
     /// Connections closed for `maxmemory-clients`.
     pub evicted_clients: u64,
-    /// Batches that other shards have run.
+    /// Batches run by shards other than the first.
     pub batches_of_others: u64,
-    /// Most memory ever used, bytes, and when, Unix time in milliseconds.
+    /// Peak memory in bytes, and its time in Unix milliseconds.
     pub peak: (usize, i64),
-    /// Memory used before the first client came, bytes.
+    /// Bytes in use before the first client connected.
     pub startup_memory: usize,
-    /// What [`Traffic`] and the lazy freeing had counted at the last reset: other threads count on, nobody sets them back.
+    /// Values of the [`Traffic`] and lazy-free counters at the last reset. Other threads own those counters, so they
+    /// are never zeroed.
     pub zero: Baseline,
     sampled: Instant,
     clock: fn() -> Instant,
 }
 
-/// What happened to keys.
+/// Expiry, eviction and lookup counters.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Keyspace {
-    /// Removed because their time was up.
+    /// Expired keys.
     pub expired: u64,
-    /// Fields of hashes removed because their time was up.
+    /// Expired hash fields.
     pub expired_fields: u64,
-    /// Those of them that nobody had asked for since.
+    /// Hash fields removed by active expiry.
     pub expired_fields_unseen: u64,
-    /// Removed to make room.
+    /// Evicted keys.
     pub evicted: u64,
     /// Read lookups that found a key.
     pub hits: u64,
     /// Read lookups that found none.
     pub misses: u64,
-    /// Expiry cycles that were not over at the next tick.
+    /// Expiry cycles that had not finished by the next tick.
     pub expiry_cut_short: u64,
     /// Time spent in expiry cycles.
     pub expiry_time: Duration,
-    /// Time for which memory was above its limit, milliseconds, the current excess not counted.
+    /// Total time over `maxmemory`, excluding the current period.
     pub excess_ms: u64,
-    /// Since when memory is above its limit, Unix time in milliseconds.
+    /// Start of the current period over `maxmemory`, in Unix milliseconds.
     pub excess_since_ms: Option<i64>,
 }
 
-/// See [`Stats::zero`].
+/// See [`Stats::baseline`].
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Baseline {
-    /// The traffic.
     pub traffic: traffic::Totals,
-    /// Objects freed by the lazy freeing.
+    /// Objects freed lazily.
     pub lazyfreed: u64,
 }
 
-/// A command that is done and was measured alone.
+/// A finished command with its duration and sizes.
 #[derive(Debug, Clone, Copy)]
 pub struct Done<'a> {
-    /// Its number.
     pub id: CommandId,
-    /// The request.
     pub args: Args<'a>,
-    /// Who sent it.
     pub client: &'a Client,
-    /// Time it took.
     pub took: Duration,
     /// Bytes of the request.
     pub request_bytes: usize,
@@ -130,12 +124,11 @@ pub struct Done<'a> {
 }
 
 impl Stats {
-    /// Nothing is counted yet.
     pub fn new(params: &Params, index: &'static CommandIndex) -> Self {
         Stats::with_clock(params, index, Instant::now)
     }
 
-    /// As [`Stats::new`], with a clock of one's own.
+    /// Like [`Stats::new`], with a custom clock.
     pub fn with_clock(
         params: &Params,
         index: &'static CommandIndex,
@@ -164,13 +157,13 @@ impl Stats {
         stats
     }
 
-    /// Parameters have changed.
+    /// Applies new parameters.
     pub fn configure(&mut self, params: &Params) {
         self.commands.tracks_latency = params.latency_tracking;
         self.latency.threshold_ms = params.latency_monitor_threshold;
         self.log.configure(params);
         let mut limits = Limits::new(params);
-        // Whoever asks for keys wants to know each command's own time.
+        // HOTKEYS needs every command timed individually.
         limits.everything |= self
             .hot_keys
             .as_ref()
@@ -178,7 +171,7 @@ impl Stats {
         self.meter.configure(limits);
     }
 
-    /// Of a shard beside the first: what the first one measures of keys is measured here too, and nothing else.
+    /// Mirrors the first shard's HOTKEYS session on another shard, or stops tracking if there is none.
     pub fn join_measurement(&mut self, measured: Option<HotKeys>, params: &Params) {
         if self.hot_keys.is_some() || measured.is_some() {
             self.hot_keys = measured.map(Box::new);
@@ -186,13 +179,13 @@ impl Stats {
         }
     }
 
-    /// The time, for measuring.
+    /// Reads the clock used for timing.
     #[inline]
     pub fn now(&self) -> Instant {
         (self.clock)()
     }
 
-    /// The next command begins now, if what passed before was nobody's time.
+    /// Resumes the meter if it is paused.
     #[inline]
     pub fn resume_meter(&mut self) {
         if self.meter.is_paused() {
@@ -200,7 +193,7 @@ impl Stats {
         }
     }
 
-    /// A command is refused before it runs; `id` is none where nobody has that name.
+    /// Counts a command rejected before execution. `id` is `None` for an unknown command.
     #[cold]
     pub fn rejected(&mut self, id: Option<CommandId>, fault: &Fault) {
         self.errors.count(fault.code());
@@ -209,17 +202,17 @@ impl Stats {
         }
     }
 
-    /// The command of this name answers with an error.
+    /// Counts an error reply from the named command.
     #[cold]
     pub fn failed(&mut self, command: &str, code: &str) {
         self.errors.count(code);
-        // Failures are rare: the number of the command is not carried along for them.
+        // Failures are rare, so look up the ID instead of passing it around.
         if let Some(id) = self.index.find_full(command.as_bytes()) {
             self.commands.failed(id);
         }
     }
 
-    /// Books a command that was measured alone.
+    /// Records a command that was timed individually.
     pub fn executed(&mut self, done: Done<'_>) {
         self.commands.record(done.id, 1, done.took);
         bump(&done.client.commands, 1);
@@ -237,8 +230,8 @@ impl Stats {
         self.log.consider(command, &done);
     }
 
-    /// Books the open run of commands of `client`. Where each of them counts as slow, says how long each took: the caller
-    /// knows the requests, which are to be shown to [`Stats::log_slow`].
+    /// Records the open run of commands from `client`. If their mean duration is slow, returns it; the caller must then
+    /// pass each request to [`Stats::log_slow`].
     pub fn close_run(&mut self, client: &Client) -> Option<Duration> {
         if self.meter.is_empty() {
             return None;
@@ -249,12 +242,12 @@ impl Stats {
         self.log.is_slow(run.share).then_some(run.share)
     }
 
-    /// Logs a command of a run that was slow.
+    /// Logs one command of a slow run.
     pub fn log_slow(&mut self, done: &Done<'_>) {
         self.log.consider(&self.index[done.id], done);
     }
 
-    /// Takes over what the databases have counted.
+    /// Drains the hit and miss counters of the databases.
     pub fn gather(&mut self, dbs: &mut Databases) {
         for db in dbs.iter_mut() {
             let (hits, misses) = db.take_hits_and_misses();
@@ -263,7 +256,7 @@ impl Stats {
         }
     }
 
-    /// Samples rates and memory if it is time to. Called by the shard's tick.
+    /// Samples rates and memory if the interval has passed. Called on the shard's tick.
     pub fn tick(&mut self, traffic: &Traffic, now_ms: i64) {
         let now = self.now();
         let elapsed = now.saturating_duration_since(self.sampled);
@@ -285,14 +278,14 @@ impl Stats {
         self.note_memory(memory::used(), now_ms);
     }
 
-    /// So many bytes are in use, which may be a new peak.
+    /// Updates the memory peak.
     pub fn note_memory(&mut self, used: usize, now_ms: i64) {
         if used > self.peak.0 {
             self.peak = (used, now_ms);
         }
     }
 
-    /// Memory is above its limit, or not any more.
+    /// Records whether memory is currently over `maxmemory`.
     pub fn note_excess(&mut self, is_above: bool, now_ms: i64) {
         let keyspace = &mut self.keyspace;
         match (is_above, keyspace.excess_since_ms) {
@@ -305,7 +298,7 @@ impl Stats {
         }
     }
 
-    /// CONFIG RESETSTAT. The logs, the events of LATENCY and the peak of memory stay.
+    /// Implements CONFIG RESETSTAT. Keeps the command logs, latency events and memory peak.
     pub fn reset(&mut self, zero: Baseline, dbs: &mut Databases) {
         self.gather(dbs);
         self.commands.reset();
@@ -322,7 +315,7 @@ impl Stats {
     }
 }
 
-/// Adds to a counter that only the calling thread writes: a plain addition that other threads may read.
+/// Adds to a single-writer counter without an atomic read-modify-write. Other threads may read it.
 #[inline]
 pub fn bump(counter: &AtomicU64, by: u64) {
     counter.store(

@@ -1,4 +1,4 @@
-//! What the system knows of the process and the machine.
+//! Process and host statistics from the operating system, and thread scheduling.
 #![expect(
     unsafe_code,
     reason = "the calls of the system have no safe form in std"
@@ -9,27 +9,27 @@ use std::mem::MaybeUninit;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Processor time that was used.
+/// CPU time consumed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CpuTime {
-    /// By the system for us.
+    /// Time in kernel mode.
     pub system: Duration,
-    /// By ourselves.
+    /// Time in user mode.
     pub user: Duration,
 }
 
 impl CpuTime {
-    /// Of the whole process.
+    /// Returns the CPU time of this process.
     pub fn of_process() -> CpuTime {
         CpuTime::of(libc::RUSAGE_SELF)
     }
 
-    /// Of children that have ended.
+    /// Returns the CPU time of terminated child processes.
     pub fn of_children() -> CpuTime {
         CpuTime::of(libc::RUSAGE_CHILDREN)
     }
 
-    /// Of the calling thread, where the system counts threads.
+    /// Returns the CPU time of the calling thread (Linux only).
     pub fn of_thread() -> Option<CpuTime> {
         #[cfg(target_os = "linux")]
         return Some(CpuTime::of(libc::RUSAGE_THREAD));
@@ -56,33 +56,33 @@ fn duration(time: libc::timeval) -> Duration {
     seconds + Duration::from_micros(u64::try_from(time.tv_usec).unwrap_or(0))
 }
 
-/// The processor time of one thread, for any thread to look at.
+/// The CPU clock of one thread, readable from any thread.
 #[derive(Debug, Clone, Copy)]
 pub struct ThreadClock(libc::clockid_t);
 
 impl ThreadClock {
-    /// Of the calling thread, where the system has such clocks.
+    /// Returns the clock of the calling thread.
     #[cfg(target_os = "linux")]
     pub fn of_this_thread() -> Option<ThreadClock> {
         let mut clock = 0;
-        // SAFETY: the thread exists, for it asks; the call writes the clock's number.
+        // SAFETY: the calling thread is alive, and `clock` is valid for writes.
         let failure = unsafe { libc::pthread_getcpuclockid(libc::pthread_self(), &raw mut clock) };
         (failure == 0).then_some(ThreadClock(clock))
     }
 
-    /// Of the calling thread, where the system has such clocks.
+    /// Returns `None`: thread clocks are supported only on Linux.
     #[cfg(not(target_os = "linux"))]
     pub fn of_this_thread() -> Option<ThreadClock> {
         None
     }
 
-    /// What the thread has used so far, unless it has ended.
+    /// Returns the thread's CPU time, or `None` if it has exited.
     pub fn time(self) -> Option<Duration> {
         let mut time = libc::timespec {
             tv_sec: 0,
             tv_nsec: 0,
         };
-        // SAFETY: the call writes a `timespec`; the clock of a thread that has ended is an error, not a danger.
+        // SAFETY: `time` is valid for writes. The clock of an exited thread yields an error, not undefined behavior.
         let failure = unsafe { libc::clock_gettime(self.0, &raw mut time) };
         let seconds = u64::try_from(time.tv_sec).ok()?;
         let nanos = u32::try_from(time.tv_nsec).ok()?;
@@ -90,16 +90,16 @@ impl ThreadClock {
     }
 }
 
-/// How long one thread has worked and waited for a processor, for any thread to look at.
+/// The running and run-queue time of one thread, readable from any thread.
 #[derive(Debug)]
 pub struct ThreadTimes {
     clock: ThreadClock,
-    /// Where the kernel says how long it has waited.
+    /// Path of the thread's `schedstat` file.
     schedule: PathBuf,
 }
 
 impl ThreadTimes {
-    /// Of the calling thread, where the system tells.
+    /// Returns a handle for the calling thread, if the OS provides these statistics.
     pub fn of_this_thread() -> Option<ThreadTimes> {
         let thread = fs::read_link("/proc/thread-self").ok()?;
         let times = ThreadTimes {
@@ -109,17 +109,17 @@ impl ThreadTimes {
         times.busy().map(|_| times)
     }
 
-    /// The time in which it did not sleep, since it began; none if it has ended.
+    /// Returns the total time that the thread was running or runnable, or `None` if it has exited.
     pub fn busy(&self) -> Option<Duration> {
-        // Nanoseconds at work, nanoseconds of waiting, turns.
+        // The fields are run time (ns), run-queue wait time (ns) and time slices.
         let text = fs::read_to_string(&self.schedule).ok()?;
         let waited = text.split(' ').nth(1)?.parse().ok()?;
         Some(self.clock.time()? + Duration::from_nanos(waited))
     }
 }
 
-/// From now on the calling thread, when it is woken, takes the processor from none that is at work: it waits until that one
-/// has nothing to do or its turn is over.
+/// Stops the calling thread from preempting other threads on wakeup. It waits until the running thread blocks or uses
+/// up its time slice.
 pub fn preempt_nobody() {
     #[cfg(target_os = "linux")]
     if may_set_priorities() {
@@ -127,11 +127,11 @@ pub fn preempt_nobody() {
     }
 }
 
-/// From now on the calling thread gets a third of what each other thread gets of a processor that they share, and gives way to
-/// those that are woken. Nothing changes where systemd forbids that.
+/// Lowers the calling thread's priority to a third of the normal CPU share and lets waking threads preempt it. Does
+/// nothing where systemd forbids this.
 ///
 /// # Errors
-/// The kernel refuses.
+/// Fails if `sched_setattr` does.
 pub fn run_in_background() -> std::io::Result<()> {
     #[cfg(target_os = "linux")]
     if may_set_priorities() {
@@ -154,8 +154,8 @@ pub fn run_in_background() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Whether a call may be made that sets a priority. The units of packages have systemd end a process that makes one, and only
-/// the attempt would tell: a service whose calls are filtered does without.
+/// Returns whether scheduling system calls are safe to make. The packaged systemd units kill a process that makes one,
+/// and the filter cannot be probed, so any service under seccomp skips them.
 #[cfg(target_os = "linux")]
 fn may_set_priorities() -> bool {
     let is_service = std::env::var_os("INVOCATION_ID").is_some();
@@ -165,19 +165,18 @@ fn may_set_priorities() -> bool {
 
 #[cfg(target_os = "linux")]
 fn use_idle_processors() {
-    // SAFETY: all zeros are the parameters of this class, and it concerns this thread only.
+    // SAFETY: a zeroed `sched_param` is valid for SCHED_BATCH, and the call affects only this thread.
     unsafe {
         let nothing: libc::sched_param = std::mem::zeroed();
         libc::sched_setscheduler(0, libc::SCHED_BATCH, &raw const nothing);
     }
 }
 
-/// For how long processors have had nothing to do since the machine started, all together that this process may use; none
-/// where the system does not tell. Counted in hundredths of a second.
+/// Returns the total idle time since boot of the CPUs that this process may use, if available. The resolution is 10 ms.
 #[cfg(target_os = "linux")]
 pub fn idle_time() -> Option<Duration> {
     let mut usable = MaybeUninit::<libc::cpu_set_t>::zeroed();
-    // SAFETY: the call writes a set into memory of that size; all zeros are the empty one.
+    // SAFETY: the call writes at most `size` bytes, and a zeroed `cpu_set_t` is the valid empty set.
     let (failure, usable) = unsafe {
         let size = size_of::<libc::cpu_set_t>();
         let failure = libc::sched_getaffinity(0, size, usable.as_mut_ptr());
@@ -188,20 +187,20 @@ pub fn idle_time() -> Option<Duration> {
     }
     let is_usable = |processor: usize| {
         let most = usize::try_from(libc::CPU_SETSIZE).unwrap_or(0);
-        // SAFETY: the number is below the size of the set.
+        // SAFETY: the index is below `CPU_SETSIZE`.
         processor < most && unsafe { libc::CPU_ISSET(processor, &usable) }
     };
     let text = fs::read_to_string("/proc/stat").ok()?;
     let idle = |line: &str| {
         let (processor, times) = line.strip_prefix("cpu")?.split_once(' ')?;
-        // The first line is of all together: it has no number.
+        // Skips the aggregate first line, which has no CPU number.
         let counts = is_usable(processor.parse().ok()?);
-        // What was used by users, nice ones, and the system; then idle.
+        // The columns are user, nice, system and idle.
         let ticks: u64 = times.split(' ').nth(3)?.parse().ok()?;
         counts.then_some(ticks)
     };
     let ticks: u64 = text.lines().filter_map(idle).sum();
-    // SAFETY: the call only reads a constant of the system.
+    // SAFETY: `sysconf` only reads a system constant.
     let per_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
     let per_second = u64::try_from(per_second).ok().filter(|count| *count > 0)?;
     Some(Duration::from_millis(
@@ -209,13 +208,13 @@ pub fn idle_time() -> Option<Duration> {
     ))
 }
 
-/// None: the system does not tell.
+/// Returns `None`: idle time is available only on Linux.
 #[cfg(not(target_os = "linux"))]
 pub fn idle_time() -> Option<Duration> {
     None
 }
 
-/// Bytes of real memory that the process occupies; none where the system does not tell.
+/// Returns the resident set size in bytes, if available.
 pub fn resident_memory() -> Option<usize> {
     let text = fs::read_to_string("/proc/self/statm").ok()?;
     let pages: usize = text.split(' ').nth(1)?.parse().ok()?;
@@ -223,12 +222,12 @@ pub fn resident_memory() -> Option<usize> {
 }
 
 fn page_size() -> usize {
-    // SAFETY: the call only reads a constant of the system.
+    // SAFETY: `sysconf` only reads a system constant.
     let size = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
     usize::try_from(size).unwrap_or(4096)
 }
 
-/// Bytes of real memory of the machine; none where the system does not tell.
+/// Returns the host's physical memory in bytes, if available.
 pub fn total_memory() -> Option<u64> {
     let text = fs::read_to_string("/proc/meminfo").ok()?;
     let line = text
@@ -238,7 +237,7 @@ pub fn total_memory() -> Option<u64> {
     Some(kilobytes * 1024)
 }
 
-/// Name and release of the system and the kind of processor: `Linux 6.1.0 x86_64`.
+/// Returns the OS name, release and architecture, such as `Linux 6.1.0 x86_64`.
 pub fn system_name() -> String {
     let mut names = MaybeUninit::<libc::utsname>::zeroed();
     // SAFETY: the call writes a `utsname` into memory of that size; all zeros are a valid one if it fails.
@@ -254,7 +253,7 @@ pub fn system_name() -> String {
     .join(" ")
 }
 
-/// A text that ends with a zero, or with its array.
+/// Converts a C string that ends at a NUL or at the end of the array.
 fn text(chars: &[libc::c_char]) -> String {
     let bytes = chars.iter().map(|char| *char as u8);
     String::from_utf8_lossy(&bytes.take_while(|byte| *byte != 0).collect::<Vec<_>>()).into_owned()
@@ -296,7 +295,7 @@ mod tests {
         assert!(clock.time().expect("it waits") >= Duration::from_millis(5));
         end.send(()).expect("the thread waits");
         thread.join().expect("it ends");
-        // Whoever is joined has ended for us; the system may take a moment longer.
+        // The kernel may keep the clock alive briefly after `join` returns.
         let joined = std::time::Instant::now();
         while clock.time().is_some() {
             assert!(joined.elapsed() < Duration::from_secs(10));

@@ -1,11 +1,10 @@
-//! What happens per second: the mean of the last samples, so that a reader sees no single burst.
+//! Per-second rates, averaged over recent samples to smooth out bursts.
 
 use std::time::Duration;
 
-/// Samples of which the mean is made; at ten a second they tell of the last 1.6 seconds.
+/// Number of samples averaged: 1.6 seconds at ten samples per second.
 const SAMPLES: usize = 16;
 
-/// See the module.
 #[derive(Debug, Clone, Default)]
 pub struct Rates {
     commands: Rate,
@@ -15,18 +14,14 @@ pub struct Rates {
     batch_micros: Rate,
 }
 
-/// The counters of which the rates are made.
+/// The cumulative counters from which rates are derived.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Readings {
-    /// Commands that have run.
     pub commands: u64,
-    /// Bytes that came in.
     pub bytes_in: u64,
-    /// Bytes that went out.
     pub bytes_out: u64,
-    /// Batches that have run.
     pub batches: u64,
-    /// How long they took.
+    /// Total duration of the batches.
     pub batch_micros: u64,
 }
 
@@ -39,7 +34,7 @@ struct Rate {
 }
 
 impl Rates {
-    /// The counters `elapsed` after the last sample.
+    /// Records counters that were read `elapsed` after the previous sample.
     pub fn sample(&mut self, elapsed: Duration, now: Readings) {
         self.commands.sample(elapsed, now.commands);
         self.bytes_in.sample(elapsed, now.bytes_in);
@@ -53,12 +48,12 @@ impl Rates {
         self.commands.mean()
     }
 
-    /// Kilobytes per second that came in.
+    /// Kilobytes received per second.
     pub fn kilobytes_in(&self) -> f64 {
         self.bytes_in.mean() as f64 / 1024.0
     }
 
-    /// Kilobytes per second that went out.
+    /// Kilobytes sent per second.
     pub fn kilobytes_out(&self) -> f64 {
         self.bytes_out.mean() as f64 / 1024.0
     }
@@ -68,7 +63,7 @@ impl Rates {
         self.batches.mean()
     }
 
-    /// How long a batch takes, microseconds.
+    /// Mean batch duration in microseconds.
     pub fn micros_per_batch(&self) -> u64 {
         self.batch_micros.mean() / self.batches().max(1)
     }

@@ -1,4 +1,4 @@
-//! What a shard has counted that is not the first of its node: the first one adds it to what it counts itself.
+//! Statistics that the other shards of a node pass to the first shard for merging.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -13,7 +13,6 @@ use super::latency::LatencyMonitor;
 use super::meter::Batches;
 use super::{Keyspace, Stats};
 
-/// See the module.
 #[derive(Debug)]
 pub struct Tally {
     commands: CommandStats,
@@ -27,7 +26,6 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Whether nothing has happened.
     pub fn is_empty(&self) -> bool {
         self.batches.count == 0
             && self.changes == 0
@@ -36,14 +34,14 @@ impl Tally {
             && self.keyspace.expiry_time.is_zero()
     }
 
-    /// Changes of keys.
+    /// Returns the number of keyspace changes.
     pub fn changes(&self) -> u64 {
         self.changes
     }
 }
 
 impl Stats {
-    /// What was counted since the last call, and so many changes.
+    /// Takes the statistics recorded since the last call, together with the count of keyspace `changes`.
     pub fn take_tally(&mut self, dbs: &mut Databases, changes: u64) -> Tally {
         self.gather(dbs);
         Tally {
@@ -58,7 +56,7 @@ impl Stats {
         }
     }
 
-    /// Adds what another shard has counted.
+    /// Adds the statistics of another shard.
     pub fn absorb(&mut self, tally: Tally) {
         let Tally {
             commands,

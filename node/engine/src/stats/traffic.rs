@@ -1,20 +1,20 @@
-//! What the threads of the connections count. Each thread has a cell of its own, so that counting is a plain addition.
+//! Network counters. Each worker thread has separate counters, so counting is a plain addition.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::bump;
 
-/// See the module.
 #[derive(Debug)]
 pub struct Traffic {
     cells: Box<[Cell]>,
-    /// Connections let in and refused; counted by the listener.
+    /// Accepted and rejected connections, counted by the listener.
     pub listeners: ConnectionCounters,
-    /// Commands that have run since the last reset, as the first shard has said last: for threads that do not wait for it.
+    /// Commands executed since the last reset, as last published by the first shard for threads that must not wait for
+    /// it.
     pub commands: AtomicU64,
 }
 
-/// The counters of one thread; nobody else writes them. A cache line of its own, for others are written all the time.
+/// The counters of one thread, which is their only writer. Aligned to avoid false sharing.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct Cell {
@@ -34,35 +34,35 @@ pub struct ConnectionCounters {
     refused: AtomicU64,
 }
 
-/// All counters at one time, or what they have gained since another.
+/// A snapshot of all counters, or the difference between two snapshots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Bytes read.
     pub bytes_in: u64,
     /// Bytes written.
     pub bytes_out: u64,
-    /// Reads that brought something.
+    /// Socket reads that returned data.
     pub reads: u64,
-    /// Replies handed to the system.
+    /// Socket writes.
     pub writes: u64,
-    /// Of the reads, those of threads without a shard.
+    /// Reads on worker threads other than the first.
     pub threaded_reads: u64,
-    /// Of the writes, those of threads without a shard.
+    /// Writes on worker threads other than the first.
     pub threaded_writes: u64,
     /// Requests that could not be parsed.
     pub protocol_errors: u64,
-    /// Connections closed because their request was too long.
+    /// Connections closed for exceeding the query buffer limit.
     pub query_limit: u64,
-    /// Connections closed because they did not read their replies.
+    /// Connections closed for exceeding the output buffer limit.
     pub output_limit: u64,
-    /// Connections let in.
+    /// Connections accepted.
     pub accepted: u64,
     /// Connections refused.
     pub refused: u64,
 }
 
 impl Traffic {
-    /// Nothing has passed yet. `threads` carry connections; the first has the shard.
+    /// Creates counters for `threads` worker threads.
     pub fn new(threads: usize) -> Self {
         let cells = std::iter::repeat_with(Cell::default).take(threads.max(1));
         Traffic {
@@ -72,12 +72,12 @@ impl Traffic {
         }
     }
 
-    /// The counters of thread `worker`, for that thread alone.
+    /// Returns the counters of thread `worker`. Only that thread may update them.
     pub fn of(&self, worker: usize) -> &Cell {
         &self.cells[worker % self.cells.len()]
     }
 
-    /// What all threads have counted.
+    /// Sums the counters of all threads.
     pub fn totals(&self) -> Totals {
         let mut totals = Totals::default();
         for (worker, cell) in self.cells.iter().enumerate() {
@@ -102,50 +102,48 @@ impl Traffic {
 }
 
 impl Cell {
-    /// A read brought `bytes`.
+    /// Counts a socket read.
     #[inline]
     pub fn read(&self, bytes: u64) {
         bump(&self.bytes_in, bytes);
         bump(&self.reads, 1);
     }
 
-    /// Replies of `bytes` were handed on.
+    /// Counts a socket write.
     #[inline]
     pub fn wrote(&self, bytes: u64) {
         bump(&self.bytes_out, bytes);
         bump(&self.writes, 1);
     }
 
-    /// A request could not be parsed.
+    /// Counts a request that could not be parsed.
     pub fn protocol_error(&self) {
         bump(&self.protocol_errors, 1);
     }
 
-    /// A connection is closed because its request is too long.
+    /// Counts a disconnect for the query buffer limit.
     pub fn query_too_long(&self) {
         bump(&self.query_limit, 1);
     }
 
-    /// A connection is closed because it does not read its replies.
+    /// Counts a disconnect for the output buffer limit.
     pub fn output_too_long(&self) {
         bump(&self.output_limit, 1);
     }
 }
 
 impl ConnectionCounters {
-    /// A connection is let in.
     pub fn accept(&self) {
         self.accepted.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A connection is refused.
     pub fn refuse(&self) {
         self.refused.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 impl Totals {
-    /// What was counted since `earlier`.
+    /// Returns the difference from `earlier`.
     pub fn since(self, earlier: Totals) -> Totals {
         Totals {
             bytes_in: self.bytes_in - earlier.bytes_in,

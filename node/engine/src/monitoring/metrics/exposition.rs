@@ -1,9 +1,9 @@
-//! The text that Prometheus reads: families of series, in its own format or in OpenMetrics.
+//! Encoder for the Prometheus and OpenMetrics text formats.
 
 use std::collections::HashSet;
 use std::fmt::Write;
 
-/// How the text is written.
+/// The exposition format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Style {
     /// The text format of Prometheus, version 0.0.4.
@@ -12,33 +12,29 @@ pub enum Style {
     OpenMetrics,
 }
 
-/// The type of a family.
+/// The type of a metric family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// It only grows, but for a new beginning.
     Counter,
-    /// It goes up and down.
     Gauge,
-    /// Quantiles, and a sum and a count.
     Summary,
-    /// Calls up to a value, and a sum and a count.
     Histogram,
 }
 
-/// See the module. A family is begun, and all its series follow.
+/// A metrics writer. Start a family, then write all of its series.
 #[derive(Debug)]
 pub(super) struct Exposition {
     text: String,
     style: Style,
-    /// The labels of the family's series: a second one with the same would make the whole text worthless.
+    /// Series already written in the current family. A duplicate would invalidate the entire scrape.
     seen: HashSet<String>,
 }
 
-/// Names and values.
+/// Label names and values.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
 impl Style {
-    /// The type of the text, for HTTP.
+    /// Returns the HTTP Content-Type.
     pub fn content_type(self) -> &'static str {
         match self {
             Style::Prometheus => "text/plain; version=0.0.4; charset=utf-8",
@@ -48,7 +44,6 @@ impl Style {
 }
 
 impl Exposition {
-    /// An empty text.
     pub(super) fn new(style: Style) -> Exposition {
         Exposition {
             text: String::with_capacity(64 << 10),
@@ -57,8 +52,8 @@ impl Exposition {
         }
     }
 
-    /// A family begins. In OpenMetrics a counter is called without `_total`, and is of no type if its name does not end so;
-    /// summaries are gauges there, for the quantiles of redis_exporter are percentiles.
+    /// Starts a family. In OpenMetrics, a counter family drops the `_total` suffix, or has type `unknown` if it lacks
+    /// one, and summaries become gauges because redis_exporter's quantiles are percentiles.
     pub(super) fn family(&mut self, name: &str, kind: Kind, help: &str) {
         self.seen.clear();
         let (name, kind) = match (self.style, kind) {
@@ -75,7 +70,7 @@ impl Exposition {
         self.line(format_args!("# TYPE {name} {kind}"));
     }
 
-    /// A series of the family; the second one with the same labels is left out.
+    /// Writes a series of the current family, skipping duplicates.
     pub(super) fn series(&mut self, name: &str, labels: Labels<'_>, value: f64) {
         let mut written = String::new();
         for (label, value) in labels {
@@ -91,13 +86,13 @@ impl Exposition {
         }
     }
 
-    /// A family of one series without labels.
+    /// Writes a family with a single unlabelled series.
     pub(super) fn single(&mut self, name: &str, kind: Kind, help: &str, value: f64) {
         self.family(name, kind, help);
         self.series(name, &[], value);
     }
 
-    /// How a limit of a histogram is written.
+    /// Formats the upper bound of a histogram bucket.
     pub(super) fn limit(&self, limit: u64) -> String {
         match self.style {
             Style::Prometheus => limit.to_string(),
@@ -105,12 +100,12 @@ impl Exposition {
         }
     }
 
-    /// Whether sum and count of a summary are families of their own.
+    /// Returns whether the sum and count of a summary must be separate families.
     pub(super) fn splits_summaries(&self) -> bool {
         self.style == Style::OpenMetrics
     }
 
-    /// The whole text.
+    /// Returns the encoded text.
     pub(super) fn finish(mut self) -> String {
         if self.style == Style::OpenMetrics {
             self.text.push_str("# EOF\n");
@@ -130,7 +125,7 @@ impl Exposition {
     }
 }
 
-/// As it stands between quotes.
+/// Escapes `text` for use in double quotes.
 fn escaped(text: &str) -> String {
     let text = text.replace('\\', "\\\\").replace('"', "\\\"");
     text.replace('\n', "\\n")

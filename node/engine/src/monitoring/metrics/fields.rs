@@ -1,13 +1,13 @@
-//! Which fields of INFO redis_exporter shows as they are, and what it calls them: what dashboards and alerts ask for.
+//! The INFO fields that redis_exporter exports unchanged, and their metric names.
 
 use super::exposition::Kind::{Counter, Gauge};
 use super::exposition::{Exposition, Kind};
 use crate::report::fields::{Fields, Value};
 
-/// Every name of redis_exporter begins so.
+/// Prefix of all redis_exporter metrics.
 pub(super) const PREFIX: &str = "redis_";
 
-/// The field of INFO, the type, and the name without its prefix. In the order of the fields' names.
+/// INFO field, metric type and metric name without the prefix. Sorted by field.
 const EXPORTED: &[(&str, Kind, &str)] = &[
     (
         "acl_access_denied_auth",
@@ -160,7 +160,7 @@ const EXPORTED: &[(&str, Kind, &str)] = &[
     ("io_threads_active", Gauge, "io_threads_active"),
     ("keyspace_hits", Counter, "keyspace_hits_total"),
     ("keyspace_misses", Counter, "keyspace_misses_total"),
-    // Nothing ever forks: the unit of the number does not matter.
+    // Almandine never forks, so the unit does not matter.
     ("latest_fork_usec", Gauge, "latest_fork_seconds"),
     (
         "lazyfree_pending_objects",

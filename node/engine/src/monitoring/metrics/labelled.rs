@@ -1,4 +1,4 @@
-//! What redis_exporter puts together of several fields of INFO, or gives labels.
+//! The redis_exporter metrics that have labels or combine several INFO fields.
 
 use almandine_catalog::REDIS_VERSION;
 use almandine_catalog::params::Params;
@@ -11,7 +11,7 @@ use crate::report::replication::Follower;
 use crate::report::{NodeReport, ShardReport};
 use crate::stats::process;
 
-/// What any thread knows.
+/// Writes the metrics derived from the node report.
 pub(super) fn of_node(node: &NodeReport, to: &mut Exposition) {
     let (server, stream) = (&node.server, &node.replication.stream);
     let upstream = node.replication.upstream.as_ref();
@@ -54,7 +54,7 @@ pub(super) fn of_node(node: &NodeReport, to: &mut Exposition) {
     cluster(node, to);
 }
 
-/// What a replica knows of its primary.
+/// Writes a replica's metrics about its primary.
 fn primary(node: &NodeReport, upstream: &Upstream, to: &mut Exposition) {
     let replication = &node.replication;
     let port = upstream.port.to_string();
@@ -194,7 +194,7 @@ fn parameters(params: &Params, to: &mut Exposition) {
     }
 }
 
-/// CLUSTER INFO.
+/// Writes the fields of CLUSTER INFO.
 fn cluster(node: &NodeReport, to: &mut Exposition) {
     let shows_slots = node.server.shows_slots;
     let help = "Whether the node is in a cluster.";
@@ -221,7 +221,7 @@ fn cluster(node: &NodeReport, to: &mut Exposition) {
     }
 }
 
-/// What the thread of the first shard knows.
+/// Writes the metrics derived from the first shard's report.
 pub(super) fn of_shard(shard: &ShardReport, node: &NodeReport, to: &mut Exposition) {
     let help = "Real memory for each byte used.";
     let ratio = shard.memory.fragmentation();
@@ -250,7 +250,7 @@ pub(super) fn of_shard(shard: &ShardReport, node: &NodeReport, to: &mut Expositi
     slow(shard, to);
 }
 
-/// Empty ones too: a curve that ends is not one that falls to nothing.
+/// Writes per-database metrics. Includes empty databases, so that a series drops to zero instead of disappearing.
 fn databases(filled: &[Database], count: usize, to: &mut Exposition) {
     type Value = fn(&Database) -> f64;
     let values: [(&str, &str, Value); 4] = [
@@ -311,7 +311,7 @@ fn commands(commands: &[Asked], to: &mut Exposition) {
     }
 }
 
-/// A summary; where it may be none, its quantiles, sums and counts are families of their own.
+/// Writes the latency summary. In OpenMetrics its quantiles, sums and counts are separate families.
 fn percentiles(latencies: &[Latency], to: &mut Exposition) {
     const NAME: &str = "redis_latency_percentiles_usec";
     const HELP: &str = "Time below which so many percent of the calls stayed.";
@@ -358,7 +358,7 @@ fn histograms(latencies: &[Latency], to: &mut Exposition) {
     }
 }
 
-/// SLOWLOG, and LATENCY LATEST.
+/// Writes the metrics from SLOWLOG and LATENCY LATEST.
 fn slow(shard: &ShardReport, to: &mut Exposition) {
     let last = shard.slow.newest.first();
     for (name, help, value) in [

@@ -1,9 +1,9 @@
-//! The page for Prometheus: everything in the names, types and labels of redis_exporter, so that its dashboards and alerts work,
-//! and beside it what only this server has, in names that begin with `almandine_`.
+//! Prometheus metrics. Names, types and labels match redis_exporter, so that its dashboards and alerts work. Metrics
+//! specific to Almandine have the prefix `almandine_`.
 //!
 //! ```text
-//!   exposition.rs   families and series as text       fields.rs   fields of INFO that are exported as they are
-//!   labelled.rs     what redis_exporter gives labels   own.rs      failovers, acknowledgements, members
+//!   exposition.rs   text encoding                        fields.rs   INFO fields exported unchanged
+//!   labelled.rs     redis_exporter metrics with labels   native.rs   failovers, acknowledgements, members
 //! ```
 
 mod exposition;
@@ -19,7 +19,7 @@ use self::exposition::{Exposition, Kind};
 use crate::report::server::cpu_fields;
 use crate::report::{NodeReport, ShardReport};
 
-/// The whole text. `shard` is what the thread of the first shard has said last, and how long ago; none = nothing yet.
+/// Renders all metrics. `shard` is the first shard's latest report and its age, if there is one yet.
 pub fn render(node: &NodeReport, shard: Option<(&ShardReport, Duration)>, style: Style) -> String {
     let mut to = Exposition::new(style);
     to.single("redis_up", Kind::Gauge, "Whether the node answers.", 1.0);

@@ -1,5 +1,4 @@
-//! What redis_exporter knows nothing of: failovers, acknowledgements, the members of the cluster. `docs/monitoring.md` lists
-//! them for people.
+//! Metrics specific to Almandine: failovers, acknowledgements and cluster members. Documented in `docs/monitoring.md`.
 
 use std::time::Duration;
 
@@ -53,7 +52,7 @@ pub(super) fn write(node: &NodeReport, age: Option<Duration>, to: &mut Expositio
     }
 }
 
-/// Offsets of one stream: their differences say what answers wait for.
+/// Writes the journal watermarks. The gaps between them show what replies are waiting for.
 fn progress(progress: &Progress, to: &mut Exposition) {
     let name = "almandine_journal_offset_bytes";
     let help = "How far the stream of effects has come.";
@@ -97,7 +96,7 @@ fn failovers(node: &NodeReport, members: &Members, to: &mut Exposition) {
     to.single(name, Kind::Gauge, help, took);
 }
 
-/// Of this node's shard.
+/// Writes the lag of each replica in this node's shard.
 fn lags(shard: &Group, to: &mut Exposition) {
     let name = "almandine_replica_lag_bytes";
     let lags = shard.members.iter().skip(1);

@@ -1,4 +1,4 @@
-//! A backup: the append-only file as it was at one moment, in a directory of its own (BACKUP, as in Redis 8.10).
+//! Status of BACKUP (as in Redis 8.10): a point-in-time copy of the AOF in a separate directory.
 //!
 //! ```text
 //!   Idle ─START─▶ Pending ──▶ Snapshotting ──▶ Incrementing ─SEAL─▶ Sealing ──▶ Sealed ─CLEANUP─▶ Idle
@@ -7,43 +7,40 @@
 
 use std::path::PathBuf;
 
-/// See the module.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Stage {
-    /// There is none.
+    /// No backup exists.
     #[default]
     Idle,
-    /// Another snapshot is being taken.
+    /// Waiting for another snapshot to finish.
     Pending,
-    /// Its snapshot is being taken.
+    /// Writing the base snapshot.
     Snapshotting,
-    /// The snapshot is there; what changes since is in the append-only file.
+    /// The base is complete, and later writes accumulate in the AOF.
     Incrementing,
-    /// That is about to be added.
+    /// Adding those writes to the backup.
     Sealing,
-    /// It is whole.
+    /// The backup is complete.
     Sealed,
-    /// It was given up.
+    /// The backup failed or was aborted.
     Failed,
 }
 
-/// What is known of the backup.
 #[derive(Debug, Clone, Default)]
 pub struct Backup {
-    /// How far it is.
     pub stage: Stage,
-    /// Why it has failed.
+    /// The reason for the failure.
     pub error: String,
-    /// When it began, Unix time in seconds; 0 = it has not.
+    /// Start time in Unix seconds, or 0 if not started.
     pub began_s: i64,
-    /// When it was whole.
+    /// Completion time in Unix seconds.
     pub ended_s: i64,
-    /// Its files, which do not change any more.
+    /// The backup's files, which are immutable.
     pub files: Vec<PathBuf>,
 }
 
 impl Stage {
-    /// What BACKUP STATUS says.
+    /// Returns the stage as shown by BACKUP STATUS.
     pub fn name(self) -> &'static str {
         match self {
             Stage::Idle => "idle",
@@ -57,17 +54,16 @@ impl Stage {
 }
 
 impl Backup {
-    /// Whether it has begun and is neither whole nor given up.
     pub fn is_under_way(&self) -> bool {
         !matches!(self.stage, Stage::Idle | Stage::Sealed | Stage::Failed)
     }
 
-    /// Whether the append-only file must go on from the snapshot of the backup: it is neither ended nor written anew.
+    /// Returns whether the backup depends on the current AOF, which then must not be disabled or rewritten.
     pub fn needs_log(&self) -> bool {
         self.is_under_way() && self.stage != Stage::Pending
     }
 
-    /// It is given up.
+    /// Marks the backup as failed.
     pub fn fail(&mut self, reason: &str) {
         self.stage = Stage::Failed;
         reason.clone_into(&mut self.error);

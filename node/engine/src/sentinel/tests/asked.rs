@@ -1,8 +1,8 @@
-//! Requests and their answers.
+//! Tests of Sentinel requests and replies.
 
 use super::*;
 
-/// As Redis 8.10.2 answers, but where a node must say something else.
+/// The replies of Redis Sentinel 8.10.2, except where Almandine must differ.
 const ANSWERS: &[(&str, &str)] = &[
     ("PING", "+PONG\r\n"),
     ("PING a", "$1\r\na\r\n"),
@@ -250,7 +250,7 @@ fn both_passwords_are_taken_and_what_changes_something_needs_one() {
     const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
     const ASK: &str = "SENTINEL FLUSHCONFIG";
     const CHANGE: &str = "SENTINEL RESET x";
-    // Own password, that of the node, what is said; whether one may ask and change something then.
+    // Sentinel password, data password, first command, whether queries are then allowed, whether admin commands are.
     let cases = [
         ("", "", "PING", true, true),
         ("", "data", "PING", true, false),
@@ -312,7 +312,7 @@ fn a_failover_is_ordered_once_and_only_if_somebody_can_take_over() {
     let cluster = port.data.cluster.as_ref().expect("it has peers");
     *cluster.heard() = heard(&[(2, Verdict::Suspected)]);
     port.look();
-    // Node 3 itself has no stream here.
+    // Node 3 is not a candidate either: its replication link is down.
     let none = ask(&mut port, &mut visitor, "SENTINEL FAILOVER mymaster");
     assert_eq!(none, "-NOGOODSLAVE No suitable replica to promote\r\n");
 }
@@ -339,7 +339,7 @@ fn who_does_not_know_its_own_address_is_where_it_was_found() {
     assert_eq!(answer, "*2\r\n$9\r\n127.0.0.9\r\n$4\r\n7000\r\n");
 }
 
-/// Whatever is asked, in whatever state, is answered by something that can be read.
+/// Random requests in any connection state must get well-formed RESP replies.
 #[test]
 fn no_request_is_answered_by_nonsense() {
     let words = [

@@ -1,4 +1,4 @@
-//! A port over a group made by hand: node 1 leads, nodes 2 and 3 follow; all of them have a Sentinel port.
+//! Test fixture: a group in which node 1 is the primary and nodes 2 and 3 are replicas. All have a Sentinel port.
 
 mod asked;
 mod told;
@@ -57,7 +57,7 @@ fn apply(topology: &mut Topology, changes: Vec<Change>) {
     }
 }
 
-/// Node 2 leads from now on.
+/// Returns the topology after node 2 is promoted.
 fn promoted() -> Topology {
     let mut topology = group();
     let (&shard, led) = topology.shards().iter().next().expect("one shard");
@@ -72,7 +72,7 @@ fn promoted() -> Topology {
     topology
 }
 
-/// All others are well, but for those.
+/// Returns observations in which every node is healthy, except as given in `verdicts`.
 fn heard(verdicts: &[(u8, Verdict)]) -> Heard {
     let peer = |number: u8| {
         let verdict = verdicts.iter().find(|(other, _)| *other == number);
@@ -100,7 +100,7 @@ fn heard(verdicts: &[(u8, Verdict)]) -> Heard {
     }
 }
 
-/// As node 3 sees it.
+/// Returns the group as seen by node 3.
 fn group_view(topology: Topology, verdicts: &[(u8, Verdict)]) -> GroupView {
     let cluster_view = cluster_view_of(3, topology, State::Ok);
     let own = Own {
@@ -132,7 +132,7 @@ fn visitor(port: &Port) -> PortClient {
     port.admit(Arc::new(Client::new(identity, None)))
 }
 
-/// What the words of `line` are answered.
+/// Runs the command in `line` and returns the raw reply.
 fn ask(port: &mut Port, visitor: &mut PortClient, line: &str) -> String {
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let (mut buffer, mut batch, mut out) = (Vec::new(), Batch::default(), Vec::new());

@@ -1,4 +1,4 @@
-//! What records say, and what subscribers hear.
+//! Tests of Sentinel records and events.
 
 use super::*;
 use crate::sentinel::events::{Event, between};

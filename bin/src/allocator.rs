@@ -130,6 +130,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn small_blocks_are_rounded_to_eight_bytes() {
+        // SAFETY: the call only computes a size class.
+        let sizes = [24, 40, 56].map(|size| unsafe { mimalloc::mi_good_size(size) });
+        assert_eq!(sizes, [24, 40, 56]);
+    }
+
+    #[test]
     fn versions_are_spelled_with_points() {
         assert_eq!(spell(227), "2.2.7");
         assert_eq!(spell(30_204), "3.2.4");

@@ -44,7 +44,7 @@ const DEPENDENCIES: &[Dependency] = &[
         &["node/catalog/src/", "node/engine/src/scripting/flags.rs"],
     ),
     dependency("bytes", &["node/src/actors/bus/"]),
-    dependency("cc", &["node/lua/build.rs"]),
+    dependency("cc", &["bin/build.rs", "node/lua/build.rs"]),
     // Garnet's flags are a second spelling of the same command line.
     dependency(
         "clap",

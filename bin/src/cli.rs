@@ -163,6 +163,25 @@ pub(crate) fn command() -> Command {
     command
 }
 
+/// The parameters that `-h` lists.
+const COMMON: &[&str] = &[
+    "port",
+    "bind",
+    "requirepass",
+    "masterauth",
+    "dir",
+    "appendonly",
+    "maxmemory",
+    "replicaof",
+    "replication-group",
+    "cluster-enabled",
+    "cluster-seeds",
+    "cluster-secret",
+    "ack-mode",
+    "http-port",
+    "logfile",
+];
+
 fn flag(param: &'static Param) -> Arg {
     let mut help = param.doc.to_owned();
     if !param.default.is_empty() {
@@ -181,7 +200,7 @@ fn flag(param: &'static Param) -> Arg {
         .value_name(synopsis)
         .help(help)
         .help_heading(param.section)
-        .hide_short_help(param.effect != Effect::Works)
+        .hide_short_help(!COMMON.contains(&param.name))
 }
 
 /// A flag with any number of words, which [`gather`] has joined.

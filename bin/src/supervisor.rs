@@ -68,7 +68,7 @@ impl Supervisor {
             Supervisor::Nobody => {}
             Supervisor::Systemd(socket, address) => {
                 if let Err(error) = socket.send_to_addr(message(stage).as_bytes(), address) {
-                    warn!(%error, ?stage, "systemd cannot be told of the node: it may end it after a timeout");
+                    warn!(%error, "systemd cannot be told of the node: it may end it after a timeout");
                 }
             }
             Supervisor::Upstart if stage == Stage::Ready => {

@@ -24,17 +24,14 @@ fn version_and_help_are_printed_and_end_well() {
     }
     let (short, long) = (almandine(&["-h"]), almandine(&["--help"]));
     assert_eq!((short.code, long.code), (0, 0));
-    for text in [
-        "--port <0..65535>",
-        "[default: 6379]",
-        "Memory:",
-        "--maxmemory-policy <volatile-lru|",
-    ] {
+    for text in ["--port <0..65535>", "[default: 6379]", "Memory:"] {
         assert!(
             short.out.contains(text) && long.out.contains(text),
             "{text}"
         );
     }
+    assert!(long.out.contains("--maxmemory-policy <volatile-lru|"));
+    assert!(short.out.lines().count() <= 80, "{}", short.out);
     assert!(!short.out.contains("--activedefrag ") && long.out.contains("--activedefrag "));
 }
 

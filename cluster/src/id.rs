@@ -33,6 +33,11 @@ macro_rules! ids {
             pub fn to_hex(self) -> String {
                 self.to_string()
             }
+
+            /// Returns the first eight digits, for logs and the status page.
+            pub fn short(self) -> String {
+                self.to_hex()[..8].to_owned()
+            }
         }
 
         impl fmt::Display for $name {

@@ -41,6 +41,21 @@ pub enum Reason {
     Unconfirmed,
 }
 
+impl Reason {
+    /// Returns the explanation for the log.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Reason::NotPrimary => "it is not the primary of a shard",
+            Reason::Outdated => "it is catching up with the Raft log",
+            Reason::Recovering => "it is loading its dataset",
+            Reason::Incomplete => "another node may have data that it has lost",
+            Reason::Unverified => "it is comparing its data with that of its replicas",
+            Reason::Impaired => "it is stepping down",
+            Reason::Unconfirmed => "it is waiting for a quorum to grant one",
+        }
+    }
+}
+
 impl Authority {
     pub fn is_given(self, now_ms: u64) -> bool {
         matches!(self, Authority::Until(until) if now_ms < until)

@@ -282,3 +282,21 @@ impl Failover {
         succession.filter(|succession| succession.to == self.myself)
     }
 }
+
+impl Stage {
+    /// Returns the name of the step in the log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Stage::Suspected => "suspected",
+            Stage::Failed => "failed",
+            Stage::Fenced => "fenced",
+            Stage::Proposed => "proposed",
+            Stage::Promoted => "promoted",
+            Stage::InCharge => "serving",
+            Stage::Follows => "replicating",
+            Stage::Moves => "reassigned",
+            Stage::SteppingDown => "stepping-down",
+            Stage::Waiting => "waiting",
+        }
+    }
+}

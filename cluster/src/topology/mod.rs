@@ -6,6 +6,7 @@ mod check;
 mod epoch;
 mod image;
 mod in_sync;
+mod label;
 mod layout;
 mod member;
 mod shard;
@@ -17,6 +18,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::label::NodeLabel;
 pub use change::{Applied, Change};
 pub(crate) use epoch::EPOCH_MAX;
 pub use in_sync::{AckMode, InSync};

@@ -92,3 +92,28 @@ impl Drop for ExitGuard {
         });
     }
 }
+
+impl Child {
+    /// Returns the name of the actor in the log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Child::Config => "config",
+            Child::Connection(_) => "connection",
+            Child::Listener => "listener",
+            Child::Http => "http",
+            Child::PubSub => "pub/sub",
+            Child::Shard => "shard",
+            Child::Persistence => "persistence",
+            Child::Vault => "metadata store",
+            Child::Bus => "bus",
+            Child::FailureDetector => "failure detector",
+            Child::BusLink(_) => "bus link",
+            Child::Handshakes => "handshakes",
+            Child::Gate => "reply gate",
+            Child::Sentinel => "sentinel",
+            Child::Replication => "replication",
+            Child::PrimaryLink => "primary link",
+            Child::ReplicaLink(_) => "replica link",
+        }
+    }
+}

@@ -141,7 +141,7 @@ fn a_primary_that_is_told_to_end_hands_over_first() {
         "shutdown"
     );
     let log = cluster.logs();
-    for stage in ["Failed", "Fenced"] {
+    for stage in ["failed", "fenced"] {
         assert!(!log.contains(&format!("stage={stage} ")), "{log}");
     }
     cluster.restart(0).expect("it starts");
@@ -231,13 +231,13 @@ fn the_last_failover_is_shown_with_its_cause() {
     is_told_everywhere(&cluster, "automatic", &ids[now], next);
     let log = cluster.logs();
     let stages = [
-        "Suspected",
-        "Failed",
-        "Fenced",
-        "Proposed",
-        "Promoted",
-        "InCharge",
-        "Follows",
+        "suspected",
+        "failed",
+        "fenced",
+        "proposed",
+        "promoted",
+        "serving",
+        "replicating",
     ];
     for stage in stages {
         assert!(
@@ -249,7 +249,7 @@ fn the_last_failover_is_shown_with_its_cause() {
         let line = format!("reason=\"{cause}\"");
         let told = log
             .lines()
-            .filter(|told| told.contains("stage=InCharge ") && told.contains(&line));
+            .filter(|told| told.contains("stage=serving ") && told.contains(&line));
         assert_eq!(told.count(), 1, "{cause}\n{log}");
     }
 }

@@ -9,10 +9,7 @@ pub enum ClusterChange {
     /// Applied in order, stopping at the first rejection. Earlier proposals are not rolled back.
     Orders(Vec<machine::Order>),
     /// CLUSTER MEET.
-    Meet {
-        ip: IpAddr,
-        bus_port: u16,
-    },
+    Meet { ip: IpAddr, bus_port: u16 },
     /// CLUSTER MEET with a hostname, which is resolved off the command thread.
     MeetHost {
         host: String,

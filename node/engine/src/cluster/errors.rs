@@ -67,7 +67,7 @@ pub(crate) fn refused(refusal: Refusal) -> Fault {
         EpochIsSet => "ERR Node config epoch is already non-zero".into(),
         EpochsExhausted => "ERR No epoch is left".into(),
         StaleEpoch { shard, epoch, expected } => format!("ERR Shard {shard} is at epoch {epoch}, not {expected}"),
-        StaleRevision { id, known, expected } => format!("ERR Shard {id} is at {known:?}, not {expected:?}"),
+        StaleRevision { id, known, expected } => format!("ERR Shard {id} is at revision {}.{}, not {}.{}", known.0, known.1, expected.0, expected.1),
         NotInShard(candidate, shard) => format!("ERR Node {candidate} is not in shard {shard}"),
         NotReplicaOf(stranger, id) => format!("ERR Node {stranger} is no replica in shard {id}"),
         InSyncWithoutAcks => "ERR Without acknowledgements of replicas nobody knows who is in sync".into(),

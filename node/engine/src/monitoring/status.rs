@@ -327,7 +327,7 @@ fn follower(replica: &Follower, offset: u64) -> Place {
 
 fn failovers(members: &Members) -> Vec<Failover> {
     let name = |node: NodeId| {
-        let short = || format!("{}…", &node.to_hex()[..8]);
+        let short = || format!("{}…", node.short());
         members.address(node).map_or_else(short, health::address)
     };
     let last = members.last_failovers().take(FAILOVERS);

@@ -15,7 +15,9 @@ use std::time::{Duration, Instant};
 use almandine_catalog::CommandIndex;
 use almandine_catalog::params::{LogLevel, Params};
 use almandine_cluster::frame::Publish;
+use almandine_cluster::id::NodeId;
 use almandine_cluster::slot::Slot;
+use almandine_cluster::topology::NodeLabel;
 use almandine_storage::{Databases, Layout, Rng, SlotOf};
 use almandine_tls::Tls;
 use arc_swap::ArcSwap;
@@ -290,6 +292,14 @@ impl Node {
     #[inline]
     pub fn mode(&self) -> Mode {
         self.mode
+    }
+
+    /// Names a member of this node's cluster for the log.
+    pub fn label(&self, node: NodeId) -> NodeLabel {
+        match &self.cluster {
+            Some(cluster) => cluster.cluster_view().topology.label(node),
+            None => node.into(),
+        }
     }
 
     /// Queues messages for the subscribers of other nodes.

@@ -29,9 +29,7 @@ pub enum Order {
     SaveFlushed(EmptySnapshot),
     /// The values flushed by this client have been freed; reply via
     /// [`Shard::end_flush`](crate::shard::Shard::end_flush).
-    AnswerFlush {
-        client: u64,
-    },
+    AnswerFlush { client: u64 },
     /// Start the lazy-free thread for this queue.
     Free(Garbage),
     /// CONFIG SET has published new values of these parameters.
@@ -64,9 +62,7 @@ pub enum Order {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileOrder {
     /// Take a snapshot; this client waits for it.
-    Save {
-        client: u64,
-    },
+    Save { client: u64 },
     /// Take a snapshot.
     SaveInBackground,
     /// FLUSHALL has run without save points: cancel the snapshot of BGSAVE.
@@ -76,17 +72,11 @@ pub enum FileOrder {
     /// Take the snapshot of a backup.
     BeginBackup,
     /// Add the writes since its snapshot to the backup; this client waits for it.
-    SealBackup {
-        client: u64,
-    },
+    SealBackup { client: u64 },
     /// Remove the files of backups; this client waits for it.
-    RemoveBackup {
-        client: u64,
-    },
+    RemoveBackup { client: u64 },
     /// Reload the dataset from the AOF; this client waits for it.
-    Reload {
-        client: u64,
-    },
+    Reload { client: u64 },
     /// The parameters have changed.
     Reconfigure,
 }

@@ -89,7 +89,11 @@ impl RoleChange<'_> {
 
     /// Pauses writes until a replica has caught up.
     pub(crate) fn begin_failover(&mut self, plan: Plan) {
-        info!(?plan, "FAILOVER requested");
+        let to = plan
+            .target
+            .as_ref()
+            .map(|(host, port)| format!("{host}:{port}"));
+        info!(to, is_forced = plan.is_forced, "FAILOVER requested");
         self.node.replication.set_failover(Failover::Waiting(plan));
         let pause = &self.node.pause;
         pause.begin(

@@ -199,5 +199,24 @@ impl Bus {
 
 /// Returns the name of `reason` in INFO fields and metric labels.
 pub fn name(fault: Fault) -> String {
-    format!("{fault:?}").to_ascii_lowercase()
+    let name = match fault {
+        Fault::Greeting => "greeting",
+        Fault::Version => "version",
+        Fault::Length => "length",
+        Fault::Kind => "kind",
+        Fault::Tag => "tag",
+        Fault::Replay => "replay",
+        Fault::Truncated => "truncated",
+        Fault::Cluster => "cluster",
+        Fault::Stranger => "stranger",
+        Fault::Itself => "itself",
+        Fault::Silence => "silence",
+        Fault::Crowd => "crowd",
+        Fault::Queue => "queue",
+        Fault::NoLink => "nolink",
+        Fault::Protected => "protected",
+        Fault::Plain => "plain",
+        Fault::Duplicate => "duplicate",
+    };
+    name.to_owned()
 }

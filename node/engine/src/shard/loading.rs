@@ -208,7 +208,7 @@ impl Loader {
         while began.elapsed() < budget {
             for _ in 0..UNITS_PER_LOOK {
                 if !self.is_reading()? {
-                    return Ok(Some(self.recovered()));
+                    return Ok(Some(self.recovered(shard.key_count())));
                 }
                 self.read_piece(shard)?;
                 // A piece of a snapshot is a whole batch.
@@ -339,7 +339,7 @@ impl Loader {
         RealDisk.truncate(path, good).map_err(failed)
     }
 
-    fn recovered(&mut self) -> Recovered {
+    fn recovered(&mut self, key_count: u64) -> Recovered {
         let seconds = self.began.elapsed().as_secs_f64();
         let ((keys, expired), requests, is_log) =
             (self.keys, self.requests, self.manifest.is_some());
@@ -351,7 +351,10 @@ impl Loader {
             _ => None,
         };
         if is_log {
-            info!(keys, requests, seconds, "DB loaded from append only file");
+            info!(
+                keys = key_count,
+                requests, seconds, "DB loaded from append only file"
+            );
         } else if keys + expired > 0 {
             info!(keys, expired, seconds, "DB loaded from disk");
         }

@@ -88,7 +88,7 @@ impl BusActor {
                 }
             }
             Admission::Confirm => warn!(
-                %node,
+                node = %node.short(),
                 member = %greeted.address,
                 duplicate = self.guard.challenger.map(|ip| ip.to_string()),
                 "Refusing a second process with the node ID of a running member; it was probably started from a copy of the \

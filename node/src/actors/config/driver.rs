@@ -266,7 +266,7 @@ impl ClusterDriver {
             }
             BusReport::ProcessEnded { peer } => {
                 let node = NodeId::new(peer);
-                info!(%node, "The process of a node has ended");
+                info!(node = %self.topology.label(node), "The process of a node has ended");
                 self.detector.do_send(ProcessEnded { node });
                 self.handle(Event::ProcessEnded { node });
             }
@@ -388,9 +388,11 @@ impl ClusterDriver {
                 }
             }
             Ok(frame) => {
-                warn!(%peer, from = %frame.from, "a frame under another node's name is dropped")
+                warn!(peer = %self.topology.label(peer), from = %frame.from.short(), "a frame under another node's name is dropped")
             }
-            Err(reason) => warn!(%peer, reason, "a frame that cannot be read is dropped"),
+            Err(reason) => {
+                warn!(peer = %self.topology.label(peer), reason, "a frame that cannot be read is dropped")
+            }
         }
     }
 
@@ -485,11 +487,12 @@ impl ClusterDriver {
         if self.deciders.as_ref() == Some(&deciders) {
             return;
         }
-        let leader = leader.map_or("nobody".to_owned(), NodeId::to_hex);
+        let leader = leader.map_or("none".to_owned(), |node| {
+            self.machine.topology().label(node).to_string()
+        });
         let (voters, learners) = (deciders.voters.len(), learners.len());
         let generation = generation.counter;
-        info!(
-            leader,
+        info!(%leader,
             term,
             generation,
             voters,

@@ -26,6 +26,7 @@ use almandine_cluster::failover::{
 };
 use almandine_cluster::id::NodeId;
 use almandine_cluster::topology::{Shard, Topology};
+use almandine_cluster::view::Verdict;
 use almandine_engine::node::Node;
 use almandine_engine::process::moment::now_ms;
 use almandine_engine::replication::{LinkState, Upstream};
@@ -122,7 +123,12 @@ impl FailureDetectorActor {
                 .do_send(DetectorReport::SendToPeer { to, message }),
             Effect::Verdicts(verdicts) => {
                 for (node, verdict) in &verdicts {
-                    info!(%node, ?verdict, "The failure detector has another verdict about a node");
+                    let node = self.node.label(*node);
+                    match verdict {
+                        Verdict::Reachable => info!(%node, "Node is reachable"),
+                        Verdict::Suspected => info!(%node, "Node is unreachable"),
+                        Verdict::Failed => info!(%node, "A quorum considers the node failed"),
+                    }
                 }
                 self.tell_peers();
                 self.tell_status();
@@ -142,7 +148,7 @@ impl FailureDetectorActor {
             }
             Effect::Propose(change) => self.config.do_send(DetectorReport::Propose(change)),
             Effect::Remove(node) => self.config.do_send(DetectorReport::Remove(node)),
-            Effect::Step(step) => log_step(step),
+            Effect::Step(step) => log_step(&self.node, step),
             Effect::Succeeded { shard, succession } => {
                 if let Some(cluster) = &self.node.cluster {
                     let started_ms = self.node.started_ms;
@@ -198,8 +204,8 @@ impl FailureDetectorActor {
         self.authority = authority;
         if before != after {
             match after {
-                None => info!("This node may act as a primary"),
-                Some(reason) => info!(?reason, "This node may not act as a primary"),
+                None => info!("This node holds the primary lease"),
+                Some(reason) => info!(reason = reason.describe(), "This node has no primary lease"),
             }
             self.config.do_send(DetectorReport::VerdictsChanged);
         }
@@ -207,7 +213,10 @@ impl FailureDetectorActor {
 
     /// Replies wait for these from now on: who may succeed this primary.
     fn await_replicas(&self, replicas: BTreeSet<NodeId>) {
-        let names: Vec<String> = replicas.iter().map(|node| node.to_hex()).collect();
+        let names: Vec<String> = replicas
+            .iter()
+            .map(|&node| self.node.label(node).to_string())
+            .collect();
         info!(
             replicas = names.join(" "),
             "Writes are acknowledged when these replicas have them"
@@ -370,7 +379,7 @@ impl FailureDetectorActor {
     }
 }
 
-fn log_step(step: Step) {
+fn log_step(local: &Node, step: Step) {
     let Step {
         stage,
         shard,
@@ -378,6 +387,7 @@ fn log_step(step: Step) {
         node,
         reason,
     } = step;
+    let (node, shard) = (local.label(node), shard.short());
     match stage {
         Stage::Waiting => warn!(
             %shard, epoch, primary = %node, reason,
@@ -387,7 +397,7 @@ fn log_step(step: Step) {
         Stage::SteppingDown => {
             warn!(%shard, epoch, successor = %node, reason, "This primary cannot serve; stepping down")
         }
-        _ => info!(?stage, %shard, epoch, %node, reason, "Failover"),
+        _ => info!(stage = %stage.name(), %shard, epoch, %node, reason, "Failover"),
     }
 }
 

@@ -92,12 +92,7 @@ impl Balance {
             }
             _ => return,
         };
-        debug!(
-            ?shift,
-            ?busy,
-            connections = chosen.len(),
-            "connections move"
-        );
+        debug!(connections = chosen.len(), "connections move");
         for client in chosen.iter().take(MOVES) {
             client.relocate(to);
         }

@@ -233,7 +233,7 @@ impl Handler<HasDeparted> for NodeActor {
         match departed {
             Departed::Idle => self.leave_in_sync(ctx),
             Departed::Replaced(primary) => {
-                info!(%primary, "Another node leads the shard");
+                info!(primary = %self.node.label(primary), "Another node leads the shard");
                 ctx.run_later(FAREWELL, move |me, ctx| {
                     if number == me.end_number {
                         me.leave_in_sync(ctx);

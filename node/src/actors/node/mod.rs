@@ -469,7 +469,11 @@ impl Handler<ChildExited> for NodeActor {
             }
             _ if self.is_stopping => {}
             (child, exit) => {
-                error!(?child, ?exit, "the node cannot go on without this actor");
+                error!(
+                    actor = child.name(),
+                    panicked = exit == Exit::Panicked,
+                    "the node cannot go on without this actor"
+                );
                 System::current().stop_with_code(1);
             }
         }

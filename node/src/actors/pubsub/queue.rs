@@ -118,7 +118,7 @@ impl Queue {
         }
         if state.outage.is_none() {
             let address = self.target().map(|target| target.address);
-            warn!(node = %self.peer, address, %reason, "Dropping pub/sub messages for a node");
+            warn!(node = %self.peer.short(), address, %reason, "Dropping pub/sub messages for a node");
         }
         self.count_dropped(state, count);
     }
@@ -126,7 +126,13 @@ impl Queue {
     /// The node accepts messages.
     pub(super) fn note_progress(&self) {
         if let Some(dropped) = self.state.borrow_mut().outage.take() {
-            info!(node = %self.peer, dropped, "Pub/sub messages reach a node again");
+            let node = self
+                .links
+                .cluster()
+                .cluster_view()
+                .topology
+                .label(self.peer);
+            info!(%node, dropped, "Pub/sub messages reach a node again");
         }
     }
 

@@ -306,7 +306,7 @@ impl Handler<ChildExited> for ReplicationActor {
 
     fn handle(&mut self, ChildExited { child, exit }: ChildExited, ctx: &mut Context<Self>) {
         if exit == Exit::Panicked {
-            error!(?child, "a link has panicked");
+            error!(actor = child.name(), "a link has panicked");
         }
         match child {
             Child::ReplicaLink(id) => {

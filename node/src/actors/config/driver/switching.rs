@@ -32,7 +32,10 @@ impl ClusterDriver {
     /// FAILOVER or SENTINEL FAILOVER from a client of this node.
     pub(in super::super) fn switch(&mut self, switch: Switch) {
         if let Switch::Begin { to, is_forced, .. } = switch {
-            info!(to = to.map(NodeId::to_hex), is_forced, "FAILOVER requested");
+            info!(
+                to = to.map(|node| self.topology.label(node).to_string()),
+                is_forced, "FAILOVER requested"
+            );
         }
         self.step_switchover(Event::Request(switch));
         if let (Switch::Begin { .. }, Some(cluster)) = (switch, self.shared()) {

@@ -27,7 +27,7 @@ impl ClusterDriver {
             }
             DetectorReport::Propose(change) => self.propose(change),
             DetectorReport::Remove(node) => {
-                info!(%node, "Removing a dead member that has been replaced");
+                info!(node = %self.topology.label(node), "Removing a dead member that has been replaced");
                 let (client, order) = (self.requests.own(), Order::Forget(node));
                 self.handle(Event::Propose { client, order });
             }

@@ -67,7 +67,10 @@ impl Shared {
             self.suspicions.store(0, Ordering::Relaxed);
             return;
         }
-        debug!(?slept, is_late, "wake-ups by io_uring may be late");
+        debug!(
+            slept_us = slept.as_micros(),
+            is_late, "wake-ups by io_uring may be late"
+        );
         if self.suspicions.fetch_add(1, Ordering::Relaxed) + 1 < 2 * LATE_MAX {
             return;
         }

@@ -109,7 +109,7 @@ async fn identify(
     if let Some(Ok(position)) = reply.strip_prefix('+').map(History::parse) {
         Ok(Some(position))
     } else if reply.starts_with(UNKNOWN_OPTION) {
-        info!(%primary, "The primary runs an earlier release and cannot confirm its node ID");
+        info!(primary = %view.topology.label(primary), "The primary runs an earlier release and cannot confirm its node ID");
         Ok(None)
     } else if reply.starts_with("-WRONGNODE") {
         Err(LinkError::WrongNode(reply))

@@ -49,7 +49,12 @@ pub(super) async fn rewind(
             persistence.do_send(Resume);
             return Err(error.into());
         }
-        info!(from = preserved.offset, to = offset, ?undone, "Rewinding");
+        info!(
+            from = preserved.offset,
+            to = offset,
+            undoes_writes = matches!(undone, Undone::Writes),
+            "Rewinding"
+        );
         persistence.send(Truncate { offset }).await?;
         if undone == Undone::Writes {
             shard.do_send(Load);

@@ -1,4 +1,4 @@
-//! The allocator of the process, and what it can be asked.
+//! The global allocator (mimalloc), its options and its statistics.
 #![expect(
     unsafe_code,
     reason = "mimalloc is written in C, and the calls of the system have no safe form in std"
@@ -10,15 +10,15 @@ use std::ffi::{CStr, c_char, c_long, c_void};
 use almandine_engine::node::Allocator;
 use libmimalloc_sys as mimalloc;
 
-/// Every block is aligned so without being asked.
+/// Alignment that mimalloc guarantees for every block.
 const NATURAL_ALIGN: usize = 8;
 
-/// mimalloc, asked for an alignment only where it must be: its aligned calls cannot extend a page of small blocks, and take
-/// a larger block from another one instead, which costs time and up to a fifth of the memory.
+/// A mimalloc wrapper that uses the aligned API only when required. Aligned allocation cannot extend a page of small
+/// blocks and falls back to a larger size class, which costs time and up to 20% of memory.
 #[derive(Debug)]
 pub(crate) struct Mimalloc;
 
-// SAFETY: blocks of `mi_malloc` are aligned for a machine word, whatever their size; everything else goes on unchanged.
+// SAFETY: `mi_malloc` returns word-aligned blocks at every size; larger alignments use the aligned API.
 unsafe impl GlobalAlloc for Mimalloc {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -54,24 +54,24 @@ unsafe impl GlobalAlloc for Mimalloc {
     }
 }
 
-/// From now on all pages of this process are small ones. The system zeroes a page when it is first touched, and a huge one all at
-/// once: on a virtual machine whose host must find that memory first it takes milliseconds, in which nobody is served while a
-/// table grows or a long argument comes.
+/// Disables transparent huge pages for this process. The kernel zeroes an entire huge page on first touch. On a VM
+/// whose host must first back that memory, this stalls all clients for milliseconds when a table grows or a large
+/// argument arrives.
 fn use_small_pages() {
     #[cfg(target_os = "linux")]
-    // SAFETY: it concerns memory that comes from now on, and changes no byte of any.
+    // SAFETY: the call only affects future page faults and does not modify memory.
     if unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) } != 0 {
         let error = std::io::Error::last_os_error();
         tracing::warn!("clients may wait while the system zeroes huge pages: {error}");
     }
 }
 
-/// `mi_option_purge_delay` of mimalloc.h, which the crate does not name.
+/// `mi_option_purge_delay` from mimalloc.h, which the bindings do not export.
 const PURGE_DELAY: mimalloc::mi_option_t = 15;
-/// mimalloc says one second.
+/// Overrides mimalloc's default of one second.
 const PURGE_DELAY_MS: c_long = 10_000;
 
-/// Before there are threads.
+/// Configures the allocator. Must be called before any thread is spawned.
 pub(crate) fn set_up(uses_small_pages: bool) {
     keep_what_was_freed();
     if uses_small_pages {
@@ -79,14 +79,14 @@ pub(crate) fn set_up(uses_small_pages: bool) {
     }
 }
 
-/// What was freed is kept for ten seconds, as jemalloc does, unless the environment says otherwise (`MIMALLOC_PURGE_DELAY`): a
-/// busy node wants it again, and each page that comes anew from the system costs more than what is written to it.
+/// Retains freed memory for ten seconds, like jemalloc, unless `MIMALLOC_PURGE_DELAY` is set. A busy node soon reuses
+/// it, and faulting in a fresh page costs more than filling it.
 fn keep_what_was_freed() {
     // SAFETY: the call stores a number, and an option that mimalloc does not know is ignored.
     unsafe { mimalloc::mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) }
 }
 
-/// For the node.
+/// Returns the allocator's name and its statistics and purge hooks.
 pub(crate) fn mimalloc() -> Allocator {
     // SAFETY: the call only returns a constant: 10000 major + 100 minor + patch, or 100 major + 10 minor + patch before 3.3.
     let version = unsafe { mimalloc::mi_version() };
@@ -104,14 +104,14 @@ fn spell(version: i32) -> String {
 }
 
 fn purge() {
-    // SAFETY: the call may be made at any time; it frees only what nobody uses.
+    // SAFETY: `mi_collect` may be called at any time and releases only unused memory.
     unsafe { mimalloc::mi_collect(true) }
 }
 
-/// The statistics that mimalloc prints for people.
+/// Returns mimalloc's human-readable statistics.
 fn report() -> String {
     let mut text = Vec::<u8>::new();
-    // SAFETY: `collect` gets the pointer back, and only until the call returns.
+    // SAFETY: the pointer is passed only to `collect`, and only during this call.
     unsafe { mimalloc::mi_stats_print_out(Some(collect), (&raw mut text).cast()) };
     String::from_utf8_lossy(&text).into_owned()
 }
@@ -120,7 +120,7 @@ unsafe extern "C" fn collect(piece: *const c_char, text: *mut c_void) {
     if piece.is_null() || text.is_null() {
         return;
     }
-    // SAFETY: mimalloc passes a text that ends with a zero, and the pointer that `report` gave it.
+    // SAFETY: mimalloc passes a NUL-terminated string and the pointer supplied by `report`.
     let (piece, text) = unsafe { (CStr::from_ptr(piece), &mut *text.cast::<Vec<u8>>()) };
     text.extend_from_slice(piece.to_bytes());
 }
@@ -148,7 +148,7 @@ mod tests {
         let delay = || unsafe { mimalloc::mi_option_get(PURGE_DELAY) };
         let (name, one_second) = ("MIMALLOC_PURGE_DELAY", 1000);
         let asked = std::env::var(name).ok().and_then(|text| text.parse().ok());
-        // It is the option that is meant.
+        // The known default confirms that `PURGE_DELAY` is the right option number.
         assert_eq!(delay(), asked.unwrap_or(one_second));
         keep_what_was_freed();
         assert_eq!(delay(), asked.unwrap_or(PURGE_DELAY_MS));

@@ -1,4 +1,4 @@
-//! The command line: flags made from the table of parameters by one loop, and Garnet's flags where they mean the same.
+//! Command-line parsing. Flags are generated from the parameter table, with aliases for equivalent Garnet flags.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -15,27 +15,27 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use crate::garnet;
 
-/// What the command line asks for.
+/// The configuration that a node starts with.
 #[derive(Debug)]
 pub(crate) struct Start {
-    /// All layers together.
+    /// Parameters merged from defaults, config file, environment and flags.
     pub(crate) params: Params,
-    /// What clients call the commands.
+    /// The `rename-command` directives.
     pub(crate) renames: Renames,
-    /// Users and roles.
+    /// ACL user and role declarations.
     pub(crate) accounts: Vec<Account>,
-    /// What the operator should know about them.
+    /// Configuration warnings to log at startup.
     pub(crate) notes: Vec<String>,
-    /// Where CONFIG REWRITE writes.
+    /// The file that CONFIG REWRITE updates.
     pub(crate) config_file: Option<PathBuf>,
 }
 
-/// A text to print instead of starting a node.
+/// A message to print instead of starting a node.
 #[derive(Debug)]
 pub(crate) enum InfoText {
-    /// Help, version, or what is wrong with the command line; clap knows the stream and the exit code (0 or 2).
+    /// Help, version or a usage error. clap chooses the output stream and the exit code (0 or 2).
     Usage(clap::Error),
-    /// A configuration that cannot be used: exit code 1.
+    /// An invalid configuration (exit code 1).
     Configuration(String),
 }
 
@@ -45,10 +45,10 @@ impl From<clap::Error> for InfoText {
     }
 }
 
-/// Reads the command line (without the program's name), the file it names, and the environment.
+/// Parses the arguments (excluding the binary name), the config file and the environment.
 ///
 /// # Errors
-/// What to print instead of starting.
+/// Returns the message to print if help or the version was requested, or the configuration is invalid.
 pub(crate) fn start(
     args: impl Iterator<Item = OsString>,
     environment: impl Iterator<Item = (String, String)>,
@@ -86,16 +86,16 @@ pub(crate) fn start(
     })
 }
 
-/// Ids of the arguments that are no parameters.
+/// Argument IDs that do not correspond to parameters.
 const FILE: &str = "FILE";
 const STDIN: &str = "stdin";
 const QUIET: &str = "quiet";
 
-/// Separates the words of one flag between [`gather`] and clap; no argument can hold it.
+/// Delimiter that [`join_flag_values`] puts between a flag's values. NUL cannot occur in an argument.
 const SEPARATOR: char = '\0';
 
-/// Joins the words of a flag: `--save 60 1 --port 7000` to `--save=60\01 --port=7000`. So a word may begin with a dash
-/// (`--bind 127.0.0.1 -::1`), and clap needs to know no flag's number of words.
+/// Joins each flag's values: `--save 60 1 --port 7000` becomes `--save=60\01 --port=7000`. This lets a value start with
+/// a dash (`--bind 127.0.0.1 -::1`), and clap need not know each flag's arity.
 fn gather(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut gathered = vec![OsString::from("almandine")];
     let mut has_words = false;
@@ -128,7 +128,7 @@ fn gather(args: impl Iterator<Item = OsString>) -> Vec<OsString> {
     gathered
 }
 
-/// Everything that the command line takes.
+/// Builds the clap definition of the command line.
 pub(crate) fn command() -> Command {
     let mut command = Command::new("almandine")
         .version(almandine_catalog::VERSION)
@@ -203,7 +203,7 @@ fn flag(param: &'static Param) -> Arg {
         .hide_short_help(!COMMON.contains(&param.name))
 }
 
-/// A flag with any number of words, which [`gather`] has joined.
+/// Defines a flag that takes any number of values, joined by [`join_flag_values`].
 pub(crate) fn words(name: &'static str) -> Arg {
     Arg::new(name)
         .long(name)
@@ -213,7 +213,7 @@ pub(crate) fn words(name: &'static str) -> Arg {
         .value_parser(OsStringValueParser::new())
 }
 
-/// The words of every time a flag was given.
+/// Returns the values of each occurrence of a flag.
 pub(crate) fn occurrences<'a>(
     matches: &'a ArgMatches,
     name: &str,
@@ -225,7 +225,7 @@ pub(crate) fn occurrences<'a>(
         .map(|words| words.map(OsString::as_os_str).collect())
 }
 
-/// Every time a flag was given that is no parameter but such an order.
+/// Returns the occurrences of directive flags (such as `--include`) that match `predicate`.
 fn orders(
     matches: &ArgMatches,
     is_wanted: impl Fn(Order) -> bool,
@@ -247,7 +247,7 @@ fn flags(layers: &mut Layers, matches: &ArgMatches) -> Result<(), InfoText> {
     Ok(())
 }
 
-/// The positional file, or the one that Garnet's flags name.
+/// Returns the config file given as FILE or with Garnet's `--config-import-path`.
 fn config_file(matches: &ArgMatches) -> Result<Option<PathBuf>, InfoText> {
     let file = matches.get_one::<OsString>(FILE).map(PathBuf::from);
     let imported =

@@ -1,9 +1,9 @@
-//! `daemonize`: the node goes on in the background, and whoever has started it waits until clients can connect.
+//! Implements `daemonize`. The node forks, and the parent waits until the child accepts connections.
 //!
 //! ```text
-//!   parent ── fork ── reads the pipe ── a byte: exits with 0
-//!               │                    └─ its end: exits as the child has
-//!   child       └── no terminal ── reads no files yet, binds, writes the pidfile ── a byte ── no standard error
+//!   parent ── fork ── read pipe ── one byte: exit with 0
+//!               │               └─ EOF: exit with the child's code
+//!   child       └── setsid ── bind, write PID file (before loading data) ── send one byte ── redirect stderr
 //! ```
 #![expect(
     unsafe_code,
@@ -15,26 +15,26 @@ use std::io::{self, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
 use std::process::ExitCode;
 
-/// Where a node in the background writes its id if `pidfile` names no other place, as Redis does.
+/// Default PID file of a daemonized node, as in Redis.
 pub(crate) const PID_FILE: &str = "/var/run/redis.pid";
 
-/// Which of the two processes this is.
+/// Identifies the current process after a fork.
 #[derive(Debug)]
 pub(crate) enum Side {
-    /// The one that was started; it ends with this code.
+    /// The original process, which must exit with this code.
     Parent(ExitCode),
-    /// The one that goes on.
+    /// The background process, which runs the node.
     Child(Daemon),
 }
 
-/// A process in the background whose parent still waits.
+/// A background process whose parent is waiting for it to become ready.
 #[derive(Debug)]
 pub(crate) struct Daemon(PipeWriter);
 
-/// Divides the process. Must be called while it has one thread.
+/// Forks into the background. Must be called while the process is single-threaded.
 ///
 /// # Errors
-/// The system does not let us.
+/// Fails if creating the pipe, forking or redirecting the standard streams fails.
 pub(crate) fn detach() -> io::Result<Side> {
     let (reader, writer) = io::pipe()?;
     // SAFETY: there is no other thread that could have held a lock.
@@ -42,7 +42,7 @@ pub(crate) fn detach() -> io::Result<Side> {
         -1 => Err(io::Error::last_os_error()),
         0 => {
             drop(reader);
-            // SAFETY: the call concerns this process alone. It cannot fail: a new child leads no group.
+            // SAFETY: affects only this process. It cannot fail, because a new child is not a process group leader.
             unsafe { libc::setsid() };
             silence(&[libc::STDIN_FILENO, libc::STDOUT_FILENO])?;
             Ok(Side::Child(Daemon(writer)))
@@ -55,9 +55,9 @@ pub(crate) fn detach() -> io::Result<Side> {
 }
 
 impl Daemon {
-    /// Clients can connect: the parent ends, and with it the last that others see of this process is its log.
+    /// Signals readiness so that the parent exits, then redirects stderr to `/dev/null`.
     pub(crate) fn release_parent(mut self) {
-        // It may have been killed; nobody else waits.
+        // The parent may have been killed.
         let _ = self.0.write_all(&[1]);
         if let Err(error) = silence(&[libc::STDERR_FILENO]) {
             tracing::warn!(%error, "the terminal is kept open");
@@ -65,11 +65,11 @@ impl Daemon {
     }
 }
 
-/// These descriptors lead nowhere from now on.
+/// Redirects the descriptors to `/dev/null`.
 fn silence(descriptors: &[RawFd]) -> io::Result<()> {
     let nowhere = File::options().read(true).write(true).open("/dev/null")?;
     for descriptor in descriptors {
-        // SAFETY: both are open, and nobody in this program owns a standard stream.
+        // SAFETY: both descriptors are open, and no Rust value owns a standard stream's descriptor.
         if unsafe { libc::dup2(nowhere.as_raw_fd(), *descriptor) } == -1 {
             return Err(io::Error::last_os_error());
         }
@@ -77,13 +77,13 @@ fn silence(descriptors: &[RawFd]) -> io::Result<()> {
     Ok(())
 }
 
-/// The code with which the parent ends: success when the child is ready, else that of the child.
+/// Returns success once the child is ready, or the child's exit code if it exits first.
 fn wait(mut reader: PipeReader, child: libc::pid_t) -> ExitCode {
     if reader.read_exact(&mut [0]).is_ok() {
         return ExitCode::SUCCESS;
     }
     let mut status = 0;
-    // SAFETY: `status` lives longer than the call.
+    // SAFETY: `status` outlives the call.
     let ended = unsafe { libc::waitpid(child, &raw mut status, 0) };
     match u8::try_from(libc::WEXITSTATUS(status)) {
         Ok(code) if ended == child && libc::WIFEXITED(status) && code != 0 => ExitCode::from(code),

@@ -1,5 +1,5 @@
-//! Flags of Microsoft Garnet. Those that mean the same as a parameter of ours stand in the table of parameters; here are
-//! the few that need a thought, and those that we refuse, each with the reason.
+//! Compatibility with Microsoft Garnet's flags. Direct equivalents are aliases in the parameter table. This module
+//! handles flags that need translation and rejects unsupported ones with a reason.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ const PASSWORD: &str = "requirepass";
 const IMPORT_PATH: &str = "config-import-path";
 const IMPORT_FORMAT: &str = "config-import-format";
 
-/// The flag that one letter stands for.
+/// Returns the long form of a Garnet short flag.
 pub(crate) fn long(short: u8) -> Option<&'static str> {
     Some(match short {
         b'm' => "--memory",
@@ -28,7 +28,7 @@ pub(crate) fn long(short: u8) -> Option<&'static str> {
     })
 }
 
-/// What clap must know beside the parameters.
+/// Returns the hidden Garnet flags that are not parameter aliases.
 pub(crate) fn args() -> impl Iterator<Item = Arg> {
     let refused = REFUSED.iter().flat_map(|(_, names)| names.iter().copied());
     [AUTH, IMPORT_PATH, IMPORT_FORMAT]
@@ -37,10 +37,10 @@ pub(crate) fn args() -> impl Iterator<Item = Arg> {
         .map(|name| words(name).num_args(0..).hide(true))
 }
 
-/// Refuses what would mislead.
+/// Rejects unsupported flags and authentication modes.
 ///
 /// # Errors
-/// The flag and the reason.
+/// Returns the offending flag and the reason.
 pub(crate) fn check(matches: &ArgMatches) -> Result<(), (&'static str, String)> {
     for (reason, names) in REFUSED {
         for name in *names {
@@ -66,10 +66,10 @@ pub(crate) fn check(matches: &ArgMatches) -> Result<(), (&'static str, String)> 
     }
 }
 
-/// The file of `--config-import-path`, which must be said to be in the syntax of redis.conf.
+/// Returns the value of `--config-import-path`.
 ///
 /// # Errors
-/// It is not said to be.
+/// Fails if it is given without `--config-import-format RedisConf`.
 pub(crate) fn import(matches: &ArgMatches) -> Result<Option<PathBuf>, String> {
     let Some(path) = single(matches, IMPORT_PATH) else {
         return Ok(None);
@@ -88,7 +88,7 @@ fn single<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a OsStr> {
     occurrences(matches, name).last()?.first().copied()
 }
 
-/// Flags that cannot mean anything here, by reason.
+/// Unsupported flags, grouped by reason.
 const REFUSED: &[(&str, &[&str])] = &[
     (
         "all data is in memory, there is no log on a second tier; see --maxmemory",

@@ -1,4 +1,4 @@
-//! The log: standard output or a file, lines or JSON, a level that changes while the node runs.
+//! Logging to stdout or a file, as text or JSON, with a level that can change at runtime.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
@@ -16,7 +16,7 @@ use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::tell;
 
-/// The running log.
+/// Handle to the installed logger.
 #[derive(Clone)]
 pub(crate) struct Log {
     filter: reload::Handle<Targets, Registry>,
@@ -24,35 +24,35 @@ pub(crate) struct Log {
     is_on_terminal: bool,
 }
 
-/// Where lines go.
+/// The log destination.
 #[derive(Clone)]
 enum Sink {
     Stdout,
     File(Arc<LogFile>),
 }
 
-/// A file that is made anew under its name when somebody has moved it away: packages rotate logs without a signal. So its name
-/// is looked up for every line, which costs about as much as writing the line; to look less often would write lines into a file
-/// that may just be compressed and removed.
+/// A log file that is recreated after being moved, because packages rotate logs without sending a signal. The path is
+/// checked for every line, which costs about as much as the write. Checking less often could lose lines to a file that
+/// is being compressed and removed.
 struct LogFile {
     path: PathBuf,
     open: Mutex<Open>,
 }
 
-/// The file that lines go into.
+/// The currently open log file.
 struct Open {
     file: File,
-    /// Device and number.
+    /// Device and inode number.
     id: (u64, u64),
-    /// The name leads elsewhere, and no new file could be made.
+    /// The file was rotated away and could not be recreated.
     is_lost: bool,
 }
 
 impl Log {
-    /// Starts the log. `RUST_LOG`, where it is set, says more precisely what `loglevel` says; CONFIG SET overrides both.
+    /// Installs the logger. `RUST_LOG` overrides `loglevel`, and CONFIG SET overrides both.
     ///
     /// # Errors
-    /// The log file cannot be opened.
+    /// Fails if the log file cannot be opened.
     pub(crate) fn start(params: &Params) -> io::Result<Self> {
         let sink = if params.logfile.is_empty() {
             Sink::Stdout
@@ -81,19 +81,18 @@ impl Log {
         })
     }
 
-    /// Whether a person sees it at once.
     pub(crate) fn is_on_terminal(&self) -> bool {
         self.is_on_terminal
     }
 
-    /// From now on this is logged.
+    /// Changes the log level.
     pub(crate) fn set_level(&self, level: LogLevel) {
         if let Err(error) = self.filter.reload(filter(level)) {
             tracing::warn!(%error, "the log level cannot be changed");
         }
     }
 
-    /// Opens the file under its name again.
+    /// Reopens the log file by path.
     pub(crate) fn reopen(&self) {
         let Sink::File(file) = &self.sink else { return };
         match file.reopen() {
@@ -105,7 +104,7 @@ impl Log {
     }
 }
 
-/// What `RUST_LOG` says: levels, also for single modules.
+/// Parses the global and per-module levels in `RUST_LOG`.
 fn from_environment() -> Option<Targets> {
     let directives = std::env::var("RUST_LOG").ok()?;
     directives.parse().ok().filter(|_| !directives.is_empty())
@@ -140,7 +139,7 @@ impl LogFile {
         if identity(fs::metadata(&self.path)).ok() != Some(open.id) {
             match Open::at(&self.path) {
                 Ok(new) => *open = new,
-                // Lines go on into the old file. The log itself cannot tell of that while it is written to.
+                // Keep writing to the old file. Report on stderr, because the logger cannot be re-entered.
                 Err(error) if !std::mem::replace(&mut open.is_lost, true) => tell(&format!(
                     "{} cannot be made anew ({error}): the log goes on in the file that had this name",
                     self.path.display()
@@ -152,7 +151,7 @@ impl LogFile {
     }
 
     fn lock(&self) -> MutexGuard<'_, Open> {
-        // A writer that has panicked leaves a file that can be written to.
+        // The file remains usable after a writer panics.
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -183,8 +182,8 @@ impl<'a> MakeWriter<'a> for Sink {
     }
 }
 
-/// The line without what would end it early, if there is such a thing: names and texts of strangers must not look like lines of
-/// the log. What would move a terminal is made harmless before it comes here.
+/// Escapes control characters so that untrusted input cannot forge log lines. Returns `None` if there are none.
+/// Terminal escape sequences have already been sanitized.
 fn unbroken(line: &[u8]) -> Option<Vec<u8>> {
     let breaks = |byte: &u8| byte.is_ascii_control() && !b"\t\x1b".contains(byte);
     let text = line.strip_suffix(b"\n").unwrap_or(line);
@@ -210,7 +209,7 @@ impl Line<'_> {
     }
 }
 
-/// A line being written; it comes in one call.
+/// Writer for one log line, which arrives in a single `write` call.
 enum Line<'a> {
     Stdout(io::Stdout),
     File(&'a LogFile),
@@ -219,7 +218,7 @@ enum Line<'a> {
 impl Write for Line<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if let Some(unbroken) = unbroken(line) {
-            // As one call, too: others write lines of their own.
+            // Use a single write so that lines from other threads do not interleave.
             let written = self.pass_on(&unbroken)?;
             return match written == unbroken.len() {
                 true => Ok(line.len()),

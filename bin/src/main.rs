@@ -1,12 +1,12 @@
-//! `almandine`: reads the command line, opens the log, starts a node. `almandine drill` starts several, and kills them;
-//! `almandine dev` leaves them alone.
+//! The `almandine` binary: parses the configuration, sets up logging and runs a node or a subcommand.
 //!
 //! ```text
 //!   arguments, environment, file ── cli.rs, garnet.rs ──▶ parameters ──▶ logging.rs, pid_file.rs ──▶ almandine_node::run
-//!   daemon.rs ── to the background   supervisor.rs ◀── loading, ready, ending ── signals.rs ── stop, reopen the log ──▲
-//!   drill ... ── drill/ ──▶ nodes as processes, and writers          allocator ── mimalloc, and small pages
-//!   dev ... ── dev/ ──▶ nodes to develop against
-//!   man, completions ── manual.rs ──▶ texts for packages
+//!
+//!   daemon.rs     daemonization              supervisor.rs  systemd and Upstart notifications
+//!   signals.rs    shutdown, log reopening    allocator.rs   mimalloc and huge page settings
+//!   drill/        failover test under load   dev/           local nodes for development
+//!   manual.rs     man page and shell completions
 //! ```
 
 mod allocator;
@@ -42,7 +42,8 @@ use crate::logging::Log;
 use crate::pid_file::PidFile;
 use crate::supervisor::Supervisor;
 
-/// Exit code when nobody can be served: no socket could be bound, or the kernel refuses what is demanded.
+/// Exit code when the node cannot serve, for example because binding failed or a required kernel feature is
+/// unavailable.
 const CANNOT_SERVE: u8 = 3;
 
 #[global_allocator]
@@ -160,7 +161,7 @@ fn node_of(params: Params, seed: u64, membership: Option<&Membership>) -> Node {
     }
 }
 
-/// As `daemonize` says, unless a supervisor watches this process. The error is the code with which it ends.
+/// Daemonizes if `daemonize` is set and there is no supervisor. `Err` holds the code that this process must exit with.
 fn go_to_background(
     params: &mut Params,
     supervisor: &Supervisor,
@@ -208,7 +209,7 @@ fn serve(
     })
 }
 
-/// Panics are told on standard error, as always, and in the log too.
+/// Installs a hook that logs panics in addition to printing them to stderr.
 fn log_panics() {
     let tell = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
@@ -227,7 +228,7 @@ fn log_panics() {
     }));
 }
 
-/// One reason on standard error, exit code 1.
+/// Prints `reason` to stderr and returns exit code 1.
 fn refuse(reason: &str) -> ExitCode {
     tell(reason);
     ExitCode::FAILURE

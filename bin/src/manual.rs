@@ -1,4 +1,4 @@
-//! `almandine man` and `almandine completions SHELL`: what packages put where people look for it, made from the command line.
+//! `almandine man` and `almandine completions SHELL`, generated from the clap definition for packaging.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -9,10 +9,10 @@ use clap_complete::Shell;
 
 use crate::{cli, tell};
 
-/// The first words of the command line that ask for a text.
+/// The subcommand names.
 pub(crate) const NAMES: [&str; 2] = ["man", "completions"];
 
-/// Prints what is asked for; `name` is one of [`NAMES`].
+/// Runs the subcommand `name`, which must be one of [`NAMES`].
 pub(crate) fn print(name: &OsString, args: impl Iterator<Item = OsString>) -> ExitCode {
     let mut text = Vec::new();
     let written = if name == NAMES[0] {

@@ -1,11 +1,11 @@
-//! The file that holds the process id while the node runs.
+//! The PID file.
 
 use std::fs;
 use std::path::PathBuf;
 
 use tracing::warn;
 
-/// Removed when dropped, if it was written.
+/// A PID file that is removed on drop if it was written.
 #[derive(Debug)]
 pub(crate) struct PidFile {
     path: PathBuf,
@@ -13,7 +13,7 @@ pub(crate) struct PidFile {
 }
 
 impl PidFile {
-    /// The file at `path`, not written yet; an empty path means none.
+    /// Creates the handle without writing the file. An empty path disables it.
     pub(crate) fn new(path: &str) -> Self {
         PidFile {
             path: PathBuf::from(path),
@@ -21,8 +21,8 @@ impl PidFile {
         }
     }
 
-    /// Writes the id of this process. Called once the sockets are bound: a node that found its port busy must not touch
-    /// the file of the one that runs.
+    /// Writes the PID. Call only after binding, so that a node whose port is in use does not overwrite the running
+    /// node's file.
     pub(crate) fn write(&self) {
         if self.path.as_os_str().is_empty() {
             return;
@@ -37,7 +37,7 @@ impl PidFile {
 impl Drop for PidFile {
     fn drop(&mut self) {
         if self.is_written.get() {
-            // Nothing depends on it any more; who starts next overwrites it.
+            // A stale file is harmless: the next start overwrites it.
             let _ = fs::remove_file(&self.path);
         }
     }

@@ -1,6 +1,5 @@
-//! Signals: SIGTERM and SIGINT end the node as `shutdown-on-sigterm` and `shutdown-on-sigint` say; a SIGINT that comes while it
-//! ends, from a person who does not want to wait, ends it at once. SIGHUP opens the log again and looks whether there are new
-//! certificates. The drill ends at once.
+//! Signal handling. SIGTERM and SIGINT shut down according to `shutdown-on-sigterm` and `shutdown-on-sigint`; a SIGINT
+//! during shutdown exits immediately. SIGHUP reopens the log and reloads TLS certificates.
 
 use std::sync::Arc;
 use std::{io, process, thread};
@@ -14,13 +13,13 @@ use tracing::{error, info};
 
 use crate::logging::Log;
 
-/// Exit code after a SIGINT that came while the node was ending.
+/// Exit code after a SIGINT during shutdown.
 const IMPATIENT: i32 = 130;
 
-/// Catches the signals from now on; what it returns carries them out. Must be called on the control thread.
+/// Registers the signals and returns the future that handles them. Must be called on the control thread.
 ///
 /// # Errors
-/// The system does not let us.
+/// Fails if a handler cannot be registered.
 pub(crate) fn caught(log: Log, node: Arc<Node>) -> io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -40,7 +39,7 @@ pub(crate) fn caught(log: Log, node: Arc<Node>) -> io::Result<impl Future<Output
                     error!("Received SIGINT while ending: exiting now, what is not saved is lost");
                     process::exit(IMPATIENT);
                 }
-                // Supervisors repeat themselves; nothing may be lost because of that.
+                // Supervisors may repeat SIGTERM, which must not cause data loss.
                 ExitSignal::Terminate if node.is_ending() => {
                     info!("Received SIGTERM: the node is ending already; SIGINT ends it at once");
                     continue;
@@ -56,10 +55,10 @@ pub(crate) fn caught(log: Log, node: Arc<Node>) -> io::Result<impl Future<Output
     })
 }
 
-/// Calls `then` when SIGTERM or SIGINT comes, on a thread of its own.
+/// Runs `callback` on a dedicated thread when SIGTERM or SIGINT arrives.
 ///
 /// # Errors
-/// The system does not let us.
+/// Fails if a handler cannot be registered.
 pub(crate) fn on_end(then: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_io().build()?;
     let entered = runtime.enter();
@@ -73,7 +72,7 @@ pub(crate) fn on_end(then: impl FnOnce() + Send + 'static) -> io::Result<()> {
     Ok(())
 }
 
-/// A signal that ends the node.
+/// A signal that triggers shutdown.
 #[derive(Debug, Clone, Copy)]
 enum ExitSignal {
     Terminate,

@@ -1,4 +1,4 @@
-//! Who has started the node and waits for word of it: systemd by datagrams, Upstart by a stop.
+//! Status notifications for the service manager: datagrams for systemd, SIGSTOP for Upstart.
 #![expect(
     unsafe_code,
     reason = "a process stops itself by a call of the system that has no form in std"
@@ -15,28 +15,27 @@ use almandine_catalog::params::Supervised;
 use almandine_engine::node::Stage;
 use tracing::warn;
 
-/// Names the socket of systemd.
+/// Environment variable with systemd's notification socket.
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
-/// Names the job of Upstart.
+/// Environment variable set by Upstart.
 const UPSTART_JOB: &str = "UPSTART_JOB";
-/// A stage that lasts is told again long before this is over, see [`Stage::REPEAT`].
+/// Timeout extension requested from systemd. It is renewed well before it expires; see [`Stage::REPEAT`].
 const PATIENCE: Duration = Duration::from_secs(30);
 
 const _: () = assert!(PATIENCE.as_secs() > 2 * Stage::REPEAT.as_secs());
 
-/// See the module.
+/// The service manager that started this process.
 #[derive(Debug)]
 pub(crate) enum Supervisor {
-    /// Nobody waits.
     Nobody,
-    /// Listens at this address.
+    /// systemd, notified at this address.
     Systemd(UnixDatagram, SocketAddr),
-    /// Sees when the node stops itself.
+    /// Upstart, which treats SIGSTOP as the readiness signal.
     Upstart,
 }
 
 impl Supervisor {
-    /// The one that `setting` and the environment name. Also what the operator should know if it cannot be reached.
+    /// Detects the supervisor from `setting` and the environment. Also returns a warning if it is unreachable.
     pub(crate) fn find(setting: Supervised) -> (Self, Option<String>) {
         let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
         match setting {
@@ -57,12 +56,12 @@ impl Supervisor {
         }
     }
 
-    /// Whether there is one: then the node stays in the foreground.
+    /// Returns whether the process is supervised, in which case it stays in the foreground.
     pub(crate) fn is_there(&self) -> bool {
         !matches!(self, Supervisor::Nobody)
     }
 
-    /// The node is in this stage, or still is.
+    /// Reports the current lifecycle stage. A stage may be reported repeatedly.
     pub(crate) fn tell(&self, stage: Stage) {
         match self {
             Supervisor::Nobody => {}
@@ -72,7 +71,7 @@ impl Supervisor {
                 }
             }
             Supervisor::Upstart if stage == Stage::Ready => {
-                // SAFETY: the process goes on where it was when it is continued.
+                // SAFETY: SIGSTOP only suspends the process until SIGCONT.
                 unsafe { libc::raise(libc::SIGSTOP) };
             }
             Supervisor::Upstart => {}
@@ -84,7 +83,7 @@ fn unnamed(supervisor: &str, variable: &str) -> String {
     format!("'supervised' has no effect: {supervisor} has not set {variable}")
 }
 
-/// A socket that never waits, and the address that the environment names: a path, or `@` and an abstract name.
+/// Returns a non-blocking socket and the `NOTIFY_SOCKET` address: a path, or `@` followed by an abstract name.
 fn socket() -> io::Result<(UnixDatagram, SocketAddr)> {
     let name = env::var_os(NOTIFY_SOCKET).unwrap_or_default();
     let address = match name.as_bytes() {
@@ -96,7 +95,7 @@ fn socket() -> io::Result<(UnixDatagram, SocketAddr)> {
     Ok((socket, address))
 }
 
-/// As `sd_notify` words it.
+/// Formats an `sd_notify` message.
 fn message(stage: Stage) -> String {
     let longer = format!("EXTEND_TIMEOUT_USEC={}", PATIENCE.as_micros());
     match stage {

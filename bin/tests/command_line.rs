@@ -1,4 +1,4 @@
-//! The program from outside: what it prints, how it exits, where its parameters come from, how it hears signals.
+//! End-to-end tests of the binary: output, exit codes, configuration sources and signals.
 
 #[cfg(test)]
 mod dev;
@@ -261,7 +261,7 @@ fn a_signal_ends_the_node_well() {
     }
 }
 
-/// What the configuration files of the test-suites of Redis and Valkey say.
+/// Settings used by the Redis and Valkey test suites.
 const SUITE: &str = "# a comment
 always-show-logo yes
 notify-keyspace-events KEA
@@ -404,7 +404,8 @@ fn the_log_level_changes_while_the_node_runs() {
     assert_eq!(node.ask("CONFIG SET loglevel warning"), "+OK\r\n");
     until("that is logged", || read().contains("loglevel"));
     let before = read();
-    // The first is below the level, the second above it: when it is there, the first would be.
+    // The first change logs below the level and the second above it. Once the second appears, the first must have been
+    // filtered out.
     assert_eq!(node.ask("CONFIG SET timeout 600"), "+OK\r\n");
     assert_eq!(node.ask("CONFIG SET activedefrag yes"), "+OK\r\n");
     until("the warning is there", || read().contains("no effect"));
@@ -432,7 +433,7 @@ fn what_config_get_prints_config_set_takes_back() {
     let mut node = Node::start("roundtrip", "", &[], &[], "");
     let all = node.ask("CONFIG GET *");
     let words: Vec<&str> = all.split("\r\n").collect();
-    // *n, then $length and text in turn.
+    // The reply is `*n` followed by alternating `$length` and value lines.
     let texts: Vec<&str> = words[1..].chunks_exact(2).map(|pair| pair[1]).collect();
     assert!(texts.len() > 400, "{}", texts.len());
     for pair in texts.chunks_exact(2) {

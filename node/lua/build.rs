@@ -13,7 +13,7 @@ fn main() -> io::Result<()> {
             files.push(path);
         }
     }
-    // The order of a directory differs between hosts, and the binary must not.
+    // Directory order varies between hosts; sort for reproducible builds.
     files.sort();
     let mut build = cc::Build::new();
     if cfg!(debug_assertions) {

@@ -1,24 +1,23 @@
-//! What `almandine dev` is asked for.
+//! Command-line flags of `almandine dev`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, Command, value_parser};
 
-/// The port of the first node, unless another one is named.
+/// Default port of the first node.
 const FIRST_PORT: &str = "7001";
 
-/// What is asked for.
 #[derive(Debug)]
 pub(super) struct Options {
-    /// None = one that goes at the end.
+    /// Data directory, or `None` for a temporary one that is removed on exit.
     pub(super) dir: Option<PathBuf>,
     pub(super) is_cluster: bool,
-    /// Of the first node.
+    /// Port of the first node.
     pub(super) port: u16,
 }
 
-/// Reads the words after `dev`.
+/// Parses the arguments after `dev`.
 pub(super) fn parse(args: impl Iterator<Item = OsString>) -> Result<Options, clap::Error> {
     let matches = command().try_get_matches_from(args)?;
     Ok(Options {

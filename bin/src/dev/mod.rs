@@ -1,5 +1,4 @@
-//! `almandine dev`: a replication group or a cluster to develop against, started by one command and ended by Ctrl-C. flags.rs says what
-//! may be asked for.
+//! `almandine dev`: runs a local replication group or cluster for development until Ctrl-C.
 
 mod flags;
 
@@ -20,15 +19,15 @@ use self::flags::Options;
 use crate::drill::{Processes, node_command};
 use crate::{signals, tell};
 
-/// The first word of the command line that asks for it.
+/// The subcommand name.
 pub(crate) const NAME: &str = "dev";
 
-/// How long nodes may take to find each other.
+/// Time allowed for the nodes to become ready.
 const READY_MAX: Duration = Duration::from_secs(60);
-/// Primaries of a cluster; each has one replica.
+/// Number of shards with `--cluster`. Each has one replica.
 const SHARDS: usize = 3;
 
-/// Starts what `args` ask for, and goes on until a signal comes.
+/// Starts the nodes and runs until SIGINT or SIGTERM.
 pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     let outcome = match flags::parse(args) {
         Ok(options) => play(&options),
@@ -43,7 +42,7 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Returns only if something goes wrong.
+/// Starts the nodes and blocks. Returns only on error.
 fn play(options: &Options) -> Result<std::convert::Infallible, String> {
     let begun = Instant::now();
     let (dir, is_ours) = match &options.dir {
@@ -61,7 +60,7 @@ fn play(options: &Options) -> Result<std::convert::Infallible, String> {
     let caught = signals::on_end(move || {
         let _nobody_starts_more = running.end();
         if is_ours {
-            // It is in the directory for such files.
+            // Best-effort cleanup of the temporary directory.
             let _ = fs::remove_dir_all(left);
         }
         process::exit(0);
@@ -74,7 +73,7 @@ fn play(options: &Options) -> Result<std::convert::Infallible, String> {
     }
     print(options, &dir, begun.elapsed());
     loop {
-        // The signal ends the process.
+        // The signal handler exits the process.
         thread::park();
     }
 }
@@ -87,7 +86,7 @@ fn ports(options: &Options) -> impl Iterator<Item = u16> + use<> {
     options.port..options.port + count
 }
 
-/// Where browsers are shown the nodes.
+/// Returns the HTTP port of the status page.
 fn page_port(options: &Options) -> u16 {
     options.port + ports(options).count() as u16
 }
@@ -125,7 +124,7 @@ fn start(options: &Options, dir: &Path, processes: &Processes) -> Result<(), Str
     })
 }
 
-/// Waits until that is so, or a node has ended.
+/// Waits for `condition`. Fails on timeout or if a node exits.
 fn wait(processes: &Processes, what: &str, mut is_so: impl FnMut() -> bool) -> Result<(), String> {
     let mut has_ended = false;
     let has_come = wait_until(READY_MAX, || {
@@ -145,7 +144,8 @@ fn ask(port: u16, words: &[&str]) -> Option<Value> {
     (!answer.is_error()).then_some(answer)
 }
 
-/// What a node is: `master`, `connected` if it is a replica that has the stream, or nothing yet.
+/// Returns `master` for a primary, the link state (such as `connected`) for a replica, or an empty string if ROLE
+/// fails.
 fn role(port: u16) -> String {
     let role = ask(port, &["ROLE"]).and_then(Value::elements);
     let role = role.unwrap_or_default();
@@ -161,13 +161,13 @@ fn is_whole(roles: &[String], primaries: usize) -> bool {
     count("master") == primaries && count("connected") == roles.len() - primaries
 }
 
-/// Whether the node hears that all slots are served.
+/// Returns whether the node reports `cluster_state:ok`.
 fn is_served(port: u16) -> bool {
     let info = ask(port, &["CLUSTER", "INFO"]).and_then(|info| info.text());
     info.is_some_and(|info| info.lines().any(|line| line.trim() == "cluster_state:ok"))
 }
 
-/// Says how to connect.
+/// Prints connection instructions.
 fn print(options: &Options, dir: &Path, took: Duration) {
     let places: Vec<String> = ports(options)
         .map(|port| format!("127.0.0.1:{port}"))
@@ -195,6 +195,6 @@ fn print(options: &Options, dir: &Path, took: Duration) {
         format!("  data, logs {}", dir.display()),
         "Ctrl-C ends it.".to_owned(),
     ];
-    // Whoever does not read it can use the nodes all the same.
+    // The nodes remain usable if stdout is closed.
     let _ = writeln!(io::stdout().lock(), "{}", lines.join("\n"));
 }

@@ -1,4 +1,4 @@
-//! What the drill is asked for.
+//! Command-line flags of `almandine drill`.
 
 use std::ffi::OsString;
 use std::hash::{BuildHasher, RandomState};
@@ -7,17 +7,16 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use super::story::Story;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Options {
-    /// In the order in which they are played.
+    /// Scenarios to run, in order.
     pub(super) stories: Vec<Story>,
     pub(super) rounds: usize,
     pub(super) writers: usize,
-    /// The automatic story has one replica and a witness instead of two replicas.
+    /// Replaces one of the two replicas with a witness in the automatic scenario.
     pub(super) has_witness: bool,
     pub(super) keeps_dir: bool,
-    /// Decides the moments of the kills.
+    /// Seeds the number of writes before each kill.
     pub(super) seed: u64,
 }
 
@@ -28,7 +27,7 @@ const WITNESS: &str = "witness";
 const KEEP: &str = "keep";
 const SEED: &str = "seed";
 
-/// Reads the words after `drill`.
+/// Parses the arguments after `drill`.
 pub(super) fn parse(args: impl Iterator<Item = OsString>) -> Result<Options, clap::Error> {
     let matches = command().try_get_matches_from(args)?;
     let number = |name: &str| matches.get_one::<u64>(name).copied();

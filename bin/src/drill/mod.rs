@@ -1,13 +1,13 @@
-//! `almandine drill`: a throw-away cluster of real processes whose primaries are killed under load, told step by step.
+//! `almandine drill`: starts a temporary cluster, kills its primaries under load and reports each step.
 //!
 //! ```text
-//!   flags.rs     what is asked for
-//!   story.rs     the failovers of each story, under load
-//!   stage.rs     the cluster of a story: set up, who leads, who follows
-//!   nodes.rs     its processes: started, killed, asked; they end with us
-//!   report.rs    steps with their times, and the table at the end
+//!   flags.rs     command-line flags
+//!   scenario.rs  failover scenarios
+//!   cluster.rs   cluster setup and role queries
+//!   nodes.rs     node processes, which exit with the drill
+//!   report.rs    timestamped steps and the summary table
 //! ```
-//! Writers and what they find afterwards are `almandine_probe`.
+//! The writers and the check for lost writes are in `almandine_probe`.
 
 mod flags;
 mod nodes;
@@ -25,15 +25,15 @@ pub(crate) use self::nodes::{Processes, end_with_drill, node_command};
 use self::report::Report;
 use crate::signals;
 
-/// The first word of the command line that asks for the drill.
+/// The subcommand name.
 pub(crate) const NAME: &str = "drill";
-/// The second one in the command lines of the drill's own nodes.
+/// Hidden subcommand (`drill node`) that runs a child node.
 pub(crate) const NODE: &str = "node";
 
-/// As shells have it of whoever was interrupted.
+/// Conventional exit code after SIGINT.
 const INTERRUPTED: i32 = 130;
 
-/// Plays what `args` ask for.
+/// Runs the drill and returns its exit code.
 pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     let options = match flags::parse(args) {
         Ok(options) => options,
@@ -56,7 +56,7 @@ fn play(options: &Options, report: &mut Report) -> Result<(), String> {
     let caught = signals::on_end(move || {
         let _nobody_starts_more = running.end();
         if !keeps {
-            // It is in the directory for such files.
+            // Best-effort cleanup of the temporary directory.
             let _ = fs::remove_dir_all(left);
         }
         process::exit(INTERRUPTED);
@@ -83,7 +83,7 @@ fn play(options: &Options, report: &mut Report) -> Result<(), String> {
 fn fresh_dir() -> Result<PathBuf, String> {
     let parent = std::env::temp_dir();
     let named = |number: u32| parent.join(format!("almandine-drill-{}-{number}", process::id()));
-    // A process with our id may have left one.
+    // An earlier process with the same PID may have left a directory behind.
     let dir = (0..).map(named).find(|dir| !dir.exists());
     let dir = dir.unwrap_or(parent);
     match fs::create_dir(&dir) {

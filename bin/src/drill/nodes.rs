@@ -1,4 +1,4 @@
-//! Nodes as processes of their own, which end with the drill however it ends.
+//! Node child processes. They exit with their parent, even if it is killed.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -15,31 +15,31 @@ use almandine_probe::{Client, Value, free_port, wait_for};
 
 use super::{NAME, NODE};
 
-/// How long a node may take until it answers.
+/// Time allowed for a new node to reply to PING.
 const START_MAX: Duration = Duration::from_secs(30);
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: usize = 5;
-/// How the log of a node that could not have its ports ends.
+/// Appears in the last log line of a node that failed to bind.
 const PORT_TAKEN: &str = "in use";
 
-/// Processes that run now.
+/// The running child processes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Processes(Arc<Mutex<Vec<Child>>>);
 
 impl Processes {
     fn lock(&self) -> MutexGuard<'_, Vec<Child>> {
-        // Every change is one call.
+        // Each mutation is a single call, so a poisoned list is still consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Kills all. While the caller holds what this returns nobody starts another one.
+    /// Kills all children. No new child can be spawned while the returned guard is held.
     pub(crate) fn end(&self) -> MutexGuard<'_, Vec<Child>> {
         let mut children = self.lock();
         children.drain(..).for_each(kill);
         children
     }
 
-    /// Starts one more; its id.
+    /// Spawns a child and returns its PID.
     pub(crate) fn start(&self, command: &mut Command) -> io::Result<u32> {
         let mut children = self.lock();
         let child = command.spawn()?;
@@ -55,7 +55,7 @@ impl Processes {
         }
     }
 
-    /// Whether one has ended that was not killed here.
+    /// Returns whether any child has exited unexpectedly.
     pub(crate) fn has_any_ended(&self) -> bool {
         let mut children = self.lock();
         let mut children = children.iter_mut();
@@ -69,30 +69,31 @@ impl Processes {
     }
 }
 
-/// `kill -9`.
+/// Sends SIGKILL and reaps the child.
 fn kill(mut child: Child) {
-    // It may have ended already, which is as good.
+    // The child may have exited already.
     let _ = child.kill();
     let _ = child.wait();
 }
 
-/// Ends this process, a node of a drill, when the drill has ended: then nobody holds the other end of standard input.
+/// Makes this child node exit when its parent does, which it detects as EOF on stdin.
 pub(crate) fn end_with_drill() {
     thread::spawn(|| {
-        // Nothing is ever written to it.
+        // The parent never writes, so this blocks until EOF.
         let _ = io::stdin().read(&mut [0]);
         process::exit(1);
     });
 }
 
-/// A node on this machine that keeps everything in `dir` and ends with us; whose it is must still be said.
+/// Builds the command for a local child node with its files in `dir`. The caller adds the cluster or group flags.
 pub(crate) fn node_command(dir: &Path, port: u16, bus_port: u16) -> io::Result<Command> {
     let output = File::options()
         .create(true)
         .append(true)
         .open(dir.join("output"))?;
     let mut command = Command::new(std::env::current_exe()?);
-    // Ours are the only parameters, whatever the shell says; and an interrupt from the keyboard is for us, who end our nodes.
+    // Ignore configuration from the environment. A separate process group makes Ctrl-C reach only the parent, which
+    // stops the nodes.
     let foreign = std::env::vars_os().map(|(name, _)| name);
     let is_foreign = |name: &OsString| {
         let name = name.to_string_lossy();
@@ -116,14 +117,14 @@ pub(crate) fn node_command(dir: &Path, port: u16, bus_port: u16) -> io::Result<C
     Ok(command)
 }
 
-/// What a node is for.
+/// Distinguishes data nodes from witnesses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NodeRole {
     Data,
     Witness,
 }
 
-/// A node, which keeps its directory and its ports when it is killed.
+/// A node. Its directory and ports are reused across restarts.
 #[derive(Debug)]
 struct Node {
     name: String,
@@ -134,7 +135,7 @@ struct Node {
     process: Option<u32>,
 }
 
-/// The nodes of a story, by number.
+/// The nodes of a scenario, addressed by index.
 #[derive(Debug)]
 pub(super) struct Nodes {
     dir: PathBuf,
@@ -143,7 +144,7 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// None; those that are added have their directories in `dir`.
+    /// Creates an empty set whose node directories will be under `dir`.
     pub(super) fn new(dir: &Path, processes: &Processes) -> Self {
         Nodes {
             dir: dir.to_owned(),
@@ -152,7 +153,7 @@ impl Nodes {
         }
     }
 
-    /// Starts one more.
+    /// Adds and starts a node.
     pub(super) fn add(&mut self, name: &str, duty: NodeRole) -> Result<(), String> {
         let number = self.nodes.len();
         let dir = self.dir.join(name);
@@ -178,7 +179,7 @@ impl Nodes {
         self.start(number)
     }
 
-    /// Starts a node that does not run, and waits until it answers.
+    /// Starts a stopped node and waits until it replies to PING.
     pub(super) fn start(&mut self, number: usize) -> Result<(), String> {
         let id = self.spawn(number).map_err(|error| {
             let name = &self.nodes[number].name;
@@ -225,47 +226,45 @@ impl Nodes {
         lines.last().unwrap_or("it has said nothing").to_owned()
     }
 
-    /// `kill -9`.
+    /// Kills a node with SIGKILL.
     pub(super) fn kill(&mut self, number: usize) {
         if let Some(id) = self.nodes[number].process.take() {
             self.processes.kill(id);
         }
     }
 
-    /// What a node is called.
     pub(super) fn name(&self, number: usize) -> &str {
         &self.nodes[number].name
     }
 
-    /// Where it listens for clients.
+    /// Returns a node's client address.
     pub(super) fn address(&self, number: usize) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.nodes[number].port))
     }
 
-    /// Where it listens for nodes.
+    /// Returns a node's cluster bus port.
     pub(super) fn bus_port(&self, number: usize) -> u16 {
         self.nodes[number].bus_port
     }
 
-    /// The numbers of those that hold data.
+    /// Returns the indexes of all nodes except witnesses.
     pub(super) fn with_data(&self) -> impl Iterator<Item = usize> + use<'_> {
         let numbered = self.nodes.iter().enumerate();
         let with_data = numbered.filter(|(_, node)| node.duty == NodeRole::Data);
         with_data.map(|(number, _)| number)
     }
 
-    /// How many there are.
     pub(super) fn count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// A new connection.
+    /// Opens a new connection to a node.
     pub(super) fn client(&self, number: usize) -> Result<Client, String> {
         let client = Client::connect(self.address(number));
         client.map_err(|error| format!("{}: {error}", self.name(number)))
     }
 
-    /// The answer of a node, which is no error.
+    /// Runs a command on a node, converting an error reply to `Err`.
     pub(super) fn ask(&self, number: usize, words: &[&str]) -> Result<Value, String> {
         let name = self.name(number);
         let failed = |reason: &str| format!("{name}: {}: {reason}", words.join(" "));

@@ -1,4 +1,4 @@
-//! What a person sees: steps with their times, and a table at the end.
+//! Drill output: timestamped steps and a summary table.
 
 use std::fmt::{self, Display};
 use std::io::{self, Write};
@@ -7,24 +7,24 @@ use std::time::{Duration, Instant};
 
 use almandine_probe::Found;
 
-/// See the module.
+/// Prints progress and collects failover results.
 #[derive(Debug)]
 pub(super) struct Report {
     begun: Instant,
     rows: Vec<Failover>,
 }
 
-/// A failover that has come to its end.
+/// The result of a completed failover.
 #[derive(Debug)]
 pub(super) struct Failover {
     pub(super) story: &'static str,
-    /// Who led before and afterwards.
+    /// Old and new primary, such as `A -> B`.
     pub(super) change: String,
-    /// From the kill to the answer of the first write that was sent after it.
+    /// Time from the kill until a write sent after it was first acknowledged.
     pub(super) gap: Duration,
-    /// From the start of the killed node until it follows.
+    /// Time from restarting the killed node until it is a connected replica.
     pub(super) in_sync: Duration,
-    /// Of each writer.
+    /// Verification results, one per writer.
     pub(super) found: Vec<Found>,
 }
 
@@ -33,7 +33,7 @@ impl Failover {
         self.found.iter().map(part).sum()
     }
 
-    /// In words.
+    /// Formats the write counts.
     pub(super) fn counts(&self) -> String {
         format!(
             "{} confirmed writes; {} are lost, {} are there twice; {} others are gone with the killed node",
@@ -71,7 +71,6 @@ const HEAD: [&str; 8] = [
 ];
 
 impl Report {
-    /// Time begins.
     pub(super) fn begin() -> Self {
         Report {
             begun: Instant::now(),
@@ -79,23 +78,21 @@ impl Report {
         }
     }
 
-    /// What was done or seen just now.
+    /// Prints a step with the elapsed time.
     pub(super) fn step(&self, text: &str) {
         let time = self.begun.elapsed().as_secs_f64();
         say(format_args!("{time:>9.3} s  {text}"));
     }
 
-    /// What follows.
     pub(super) fn heading(&self, text: &str) {
         say(format_args!("\n{text}"));
     }
 
-    /// Another failover has ended.
     pub(super) fn row(&mut self, row: Failover) {
         self.rows.push(row);
     }
 
-    /// The failovers that have come to their end.
+    /// Prints the table of completed failovers.
     pub(super) fn table(&self) {
         if self.rows.is_empty() {
             return;
@@ -117,10 +114,10 @@ impl Report {
         );
     }
 
-    /// Whether nothing was lost, and nothing came twice.
+    /// Prints PASSED if no confirmed write was lost or duplicated.
     ///
     /// # Errors
-    /// The first thing that must not be.
+    /// Returns the first violation found.
     pub(super) fn verdict(&self) -> Result<(), String> {
         let found = self.rows.iter().flat_map(|row| &row.found);
         match found.filter_map(|found| found.fault.as_ref()).next() {
@@ -140,12 +137,12 @@ impl Report {
         }
     }
 
-    /// Nobody removes the directory.
+    /// Prints the location of the retained logs and data.
     pub(super) fn kept(&self, dir: &Path) {
         say(format_args!("logs and data are kept in {}", dir.display()));
     }
 
-    /// The end of a drill that has failed.
+    /// Prints FAILED and the reason.
     pub(super) fn failed(&self, reason: &str) {
         say(format_args!("\nFAILED: {reason}"));
     }
@@ -168,6 +165,6 @@ impl Display for Line<'_> {
 }
 
 fn say(line: impl Display) {
-    // Whoever does not listen any more reads the exit code.
+    // If stdout is closed, the exit code still reports the result.
     let _ = writeln!(io::stdout(), "{line}");
 }

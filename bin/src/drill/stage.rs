@@ -1,4 +1,4 @@
-//! The cluster of a story: set up as an operator would, and looked at from outside.
+//! Sets up and inspects a scenario's cluster through ordinary client commands.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use almandine_probe::{Deployment, Value};
 
 use super::nodes::{NodeRole, Nodes, Processes};
 
-/// See the module.
+/// The cluster that a scenario runs against.
 pub(super) struct Stage {
     pub(super) nodes: Nodes,
 }
@@ -36,7 +36,7 @@ impl Stage {
         Ok(Stage { nodes })
     }
 
-    /// Makes a cluster of them, with the first one as the primary.
+    /// Forms a cluster with the first node as primary.
     pub(super) fn join(&self) -> Result<(), String> {
         let (port, bus) = (self.nodes.address(0).port(), self.nodes.bus_port(0));
         let (port, bus) = (port.to_string(), bus.to_string());
@@ -60,7 +60,7 @@ impl Stage {
         self.wait_until_whole()
     }
 
-    /// Waits until one node leads and all others follow, and all vote.
+    /// Waits until there is one primary, all replicas are connected and all nodes are voters.
     pub(super) fn wait_until_whole(&self) -> Result<(), String> {
         self.wait("one node leads, all others follow, and all vote", |stage| {
             let Ok(primary) = stage.primary() else {
@@ -84,12 +84,12 @@ impl Stage {
         })
     }
 
-    /// Whoever leads by its own word; it leads alone.
+    /// Returns the node that reports itself as primary. Fails unless there is exactly one.
     pub(super) fn primary(&self) -> Result<usize, String> {
         self.primary_among(self.nodes.with_data())
     }
 
-    /// `A leads (epoch 3); B follows; C is down`: as each says itself.
+    /// Formats each node's self-reported role: `A is primary (epoch 3); B is a replica; C is down`.
     pub(super) fn roles(&self) -> String {
         let told = |number: usize| {
             let name = self.nodes.name(number);

@@ -1,4 +1,4 @@
-//! The stories: primaries are killed while clients write, and what was confirmed is looked for.
+//! Drill scenarios: kill primaries while clients write, then verify that confirmed writes survived.
 
 use std::path::Path;
 use std::thread;
@@ -14,26 +14,26 @@ use super::nodes::{NodeRole, Processes};
 use super::report::{Failover, Report};
 use super::stage::Stage;
 
-/// Writes before a primary is killed, at least and at most.
+/// Bounds of the random number of writes to wait for before a kill.
 const WRITES_MIN: usize = 200;
 const WRITES_MAX: usize = 1000;
-/// How long clients write before a primary is killed, at least: for half a second after a change of the voters a failover waits for
-/// the end of leases that earlier ones may have given.
+/// Minimum time under load before a kill. For half a second after a voter change, a failover must wait for leases
+/// granted by the previous voters to expire.
 const SETTLED: Duration = Duration::from_secs(1);
-/// Writes by which the cluster has gone on.
+/// Number of writes that show the cluster has recovered.
 const WRITES_AFTER: u64 = 20;
 
-/// How long the cluster may take no writes after a kill.
+/// Longest acceptable write outage after a kill.
 const GAP_MAX: Duration = Duration::from_secs(15);
-/// How long a killed node may take until it follows.
+/// Time allowed for a restarted node to rejoin as a replica.
 const RETURN_MAX: Duration = Duration::from_secs(30);
 
-/// What is played.
+/// A failover scenario, selected with `--story`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Story {
-    /// Two nodes: kill, CLUSTER FAILOVER FORCE, return; and the other way round.
+    /// Two nodes: kill the primary, run CLUSTER FAILOVER FORCE, restart; then repeat with the roles reversed.
     Reverse,
-    /// Three nodes: kill, return.
+    /// Three nodes: kill the primary, wait for automatic failover, restart.
     Automatic,
 }
 
@@ -61,7 +61,7 @@ impl Story {
         }
     }
 
-    /// In a round.
+    /// Returns the number of failovers per round.
     fn failovers(self) -> usize {
         match self {
             Story::Reverse => 2,
@@ -70,10 +70,10 @@ impl Story {
     }
 }
 
-/// Plays the stories one after another.
+/// Runs the scenarios in order.
 ///
 /// # Errors
-/// What has not come in its time.
+/// Describes the step that failed or timed out.
 pub(super) fn play(
     options: &Options,
     dir: &Path,
@@ -138,7 +138,7 @@ impl DrillRun<'_> {
         (0..count).map(writer).collect()
     }
 
-    /// One failover under load, and what was found afterwards.
+    /// Runs one failover under load and verifies the data.
     fn failover(&mut self, writers: &mut [Writer], writes: u64) -> Result<(), String> {
         let watch = Watch::new(1);
         let killed = self.stage.primary()?;
@@ -199,7 +199,7 @@ impl DrillRun<'_> {
         })
     }
 
-    /// The operator tells the replica that is left to lead.
+    /// Promotes the surviving replica with CLUSTER FAILOVER FORCE.
     fn force(&mut self, killed: usize) -> Result<(), String> {
         let nodes = &self.stage.nodes;
         let mut others = nodes.with_data().filter(|number| *number != killed);
@@ -214,7 +214,7 @@ impl DrillRun<'_> {
         Ok(())
     }
 
-    /// Holds what is there against what was answered.
+    /// Checks the new primary's data against the acknowledged writes.
     fn compare(
         &mut self,
         writers: &mut [Writer],

@@ -1,4 +1,4 @@
-//! `almandine dev` as a person sees it.
+//! End-to-end tests of `almandine dev`.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -8,15 +8,16 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use crate::process::{Directory, almandine, until};
 
-/// Nodes that somebody develops against.
+/// A running `almandine dev` process.
 struct Dev {
     child: Child,
     port: u16,
-    /// What it has said.
+    /// Lines printed at startup.
     told: Vec<String>,
 }
 
-/// The first of so many ports that are free, those between nodes too. No two tests get the same.
+/// Returns the first of `count` consecutive free ports whose bus ports are also free. Each call returns a different
+/// range.
 fn free_ports(count: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let start = 11_000 + (std::process::id() % 1000) as u16;
@@ -30,7 +31,7 @@ fn free_ports(count: u16) -> u16 {
 
 impl Dev {
     fn begin(dir: &Directory, args: &[&str], nodes: u16) -> Dev {
-        // One more for the page.
+        // One extra port for the status page.
         let port = free_ports(nodes + 1);
         let mut child = Command::new(env!("CARGO_BIN_EXE_almandine"))
             .args(["dev", "--port", &port.to_string(), "--dir"])
@@ -50,7 +51,7 @@ impl Dev {
         panic!("{told:?}: {:?}", child.wait());
     }
 
-    /// What the node that it names first answers to a line.
+    /// Sends an inline command to the node in the printed `redis-cli` line and returns the reply.
     fn ask(&self, line: &str) -> String {
         let connect = self
             .told
@@ -78,7 +79,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -104,7 +105,7 @@ fn a_group_to_develop_against_takes_writes_and_leaves_its_files() {
 fn a_cluster_to_develop_against_takes_writes() {
     let dir = Directory::new("dev-cluster");
     let dev = Dev::begin(&dir, &["--cluster"], 6);
-    // A key of the first slots.
+    // This key hashes to the first shard's slot range.
     let answer = dev.ask("SET {bar}1 x");
     assert!(
         answer == "+OK\r\n" || answer.starts_with("-MOVED"),

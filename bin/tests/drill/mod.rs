@@ -1,4 +1,4 @@
-//! `almandine drill` as a person sees it, and what is left of it however it ends.
+//! End-to-end tests of `almandine drill`: output and cleanup.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -34,7 +34,7 @@ fn all_stories_end_well_and_leave_nothing() {
             .iter()
             .find(|row| row.starts_with(&change.map(str::to_owned)));
         let row = row.unwrap_or_else(|| panic!("{change:?}: {}", run.out));
-        // The gap and the return with their units, then the counts.
+        // The counts follow the write gap and rejoin time, each with its unit.
         let counts: Vec<u64> = row[8..].iter().map(|cell| cell.parse().unwrap()).collect();
         let [confirmed, lost, duplicates, _gone] = counts[..] else {
             panic!("{row:?}");
@@ -88,7 +88,7 @@ fn wrong_flags_are_named() {
     }
 }
 
-/// A drill that has begun to kill.
+/// A running drill that has reached its first kill.
 struct Drill {
     child: Child,
     dir: Directory,
@@ -115,7 +115,7 @@ impl Drill {
         assert!(status.success());
     }
 
-    /// Processes whose command lines name the directory.
+    /// Counts the processes whose command line contains the drill's directory.
     fn nodes(&self) -> usize {
         let dir = self.dir.path("");
         let processes = fs::read_dir("/proc").unwrap();
@@ -128,7 +128,7 @@ impl Drill {
 
 impl Drop for Drill {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,4 +1,4 @@
-//! Runs the program. Nodes listen on a Unix socket in a directory of their own, so no port is shared.
+//! Runs the binary in tests. Each node listens on a Unix socket in a separate directory to avoid port conflicts.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -9,22 +9,22 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long anything may take on a busy machine.
+/// Timeout for every wait, generous enough for a busy host.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// How a run ended and what it printed.
+/// Exit code and output of a finished process.
 pub(crate) struct Run {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-/// Runs the program until it ends by itself.
+/// Runs the binary to completion.
 pub(crate) fn almandine(args: &[&str]) -> Run {
     almandine_in(&[], args, "")
 }
 
-/// The same with these variables and this standard input.
+/// Runs the binary to completion with the given environment and stdin.
 pub(crate) fn almandine_in(environment: &[(&str, &str)], args: &[&str], input: &str) -> Run {
     let child = spawn(environment, args, input, Stdio::piped());
     let output = child.wait_with_output().unwrap();
@@ -35,7 +35,7 @@ pub(crate) fn almandine_in(environment: &[(&str, &str)], args: &[&str], input: &
     }
 }
 
-/// Starts the program without reading what it prints.
+/// Spawns the binary and discards its stdout.
 pub(crate) fn run(environment: &[(&str, &str)], args: &[&str]) -> Child {
     spawn(environment, args, "", Stdio::null())
 }
@@ -55,12 +55,12 @@ fn spawn(environment: &[(&str, &str)], args: &[&str], input: &str, out: Stdio) -
         .spawn()
         .unwrap();
     let mut stdin = child.stdin.take().unwrap();
-    // A program that does not read its input has closed it.
+    // The process may have closed stdin without reading it.
     let _ = stdin.write_all(input.as_bytes());
     child
 }
 
-/// A directory that is removed again.
+/// A temporary directory, removed on drop.
 pub(crate) struct Directory(PathBuf);
 
 impl Directory {
@@ -86,12 +86,12 @@ impl Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        // Left-overs in the temporary directory harm nobody.
+        // Cleanup is best effort.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-/// Waits until `is_so`.
+/// Polls until `condition` holds. Panics on timeout.
 pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
@@ -108,7 +108,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts a node with `node.conf` in a directory of its own and waits until it answers.
+    /// Starts a node in a new directory with `file` as its `node.conf`, and waits until it replies.
     pub(crate) fn start(
         name: &str,
         file: &str,
@@ -121,12 +121,12 @@ impl Node {
         Node::start_in(dir, environment, args, input)
     }
 
-    /// Ends a node and starts another from the same file.
+    /// Stops the node with SIGTERM and restarts it from the same config file.
     pub(crate) fn restart(node: Node) -> Node {
         Node::restart_after(node, "TERM", Some(0))
     }
 
-    /// The same, where the node ends by this signal and with this code.
+    /// Stops the node with `signal`, checks its exit code and restarts it.
     pub(crate) fn restart_after(mut node: Node, signal: &str, code: Option<i32>) -> Node {
         node.signal(signal);
         assert_eq!(node.wait(), code, "{signal}");
@@ -168,25 +168,25 @@ impl Node {
         };
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut node = Node { child, stream, dir };
-        // The socket takes connections before anybody serves them.
+        // The socket accepts connections before the node serves them.
         node.stream.write_all(b"PING\r\n").unwrap();
         node.read_until(|reply| reply.ends_with(b"\r\n"));
         node
     }
 
-    /// Sends a line that nobody will answer.
+    /// Sends an inline command without waiting for a reply.
     pub(crate) fn send(&mut self, line: &str) {
         write!(self.stream, "{line}\r\n").unwrap();
     }
 
-    /// Sends a line and returns the reply, which has one line. For who may not say PING yet.
+    /// Sends an inline command and returns its one-line reply. Works for clients that may not run PING.
     pub(crate) fn say(&mut self, line: &str) -> String {
         self.send(line);
         let reply = self.read_until(|reply| reply.ends_with(b"\r\n"));
         String::from_utf8(reply).unwrap()
     }
 
-    /// Sends a line and returns the raw reply. A node that still reads its files is asked again.
+    /// Sends an inline command and returns the raw reply, retrying on LOADING.
     pub(crate) fn ask(&mut self, line: &str) -> String {
         const END: &[u8] = b"+PONG\r\n";
         const LOADING: &[u8] = b"-LOADING Redis is loading the dataset in memory\r\n";
@@ -215,7 +215,7 @@ impl Node {
         reply
     }
 
-    /// CONFIG GET of one parameter.
+    /// Returns a parameter's value from CONFIG GET.
     pub(crate) fn get(&mut self, name: &str) -> String {
         let reply = self.ask(&format!("CONFIG GET {name}"));
         reply.split("\r\n").nth(4).unwrap_or_default().to_owned()
@@ -236,7 +236,7 @@ impl Node {
         );
     }
 
-    /// The exit code, once the node has ended.
+    /// Waits for the node to exit and returns its exit code.
     pub(crate) fn wait(&mut self) -> Option<i32> {
         let began = Instant::now();
         loop {
@@ -248,7 +248,7 @@ impl Node {
         }
     }
 
-    /// What it has printed.
+    /// Returns the node's stdout so far.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.dir.path("out")).unwrap()
     }
@@ -256,7 +256,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

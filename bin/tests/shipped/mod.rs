@@ -1,8 +1,8 @@
-//! Configuration files as servers ship them: the lines that say something. Each starts a node.
+//! Checks that the stock Redis and Valkey config files (without their comments) start a node.
 //!
-//! Those of Valkey 8.0 and 8.1 come from Debian's packages `valkey-server` 8.0.1 and 8.1.1 (BSD-3-Clause).
-//! That of Redis 7.2 comes from conda-forge's `redis-server` 7.2.11 (BSD-3-Clause). Valkey 7.2 has the same lines but
-//! for paths, and so has Debian's Valkey 9.1.2 those of 9.0.
+//! The Valkey 8.0 and 8.1 files come from Debian's `valkey-server` 8.0.1 and 8.1.1 (BSD-3-Clause), and the Redis 7.2
+//! file from conda-forge's `redis-server` 7.2.11 (BSD-3-Clause). Apart from paths, Valkey 7.2 matches Redis 7.2, and
+//! Debian's Valkey 9.1.2 matches 9.0.
 
 use super::process::{Directory, Node};
 
@@ -18,7 +18,7 @@ const FILES: &[(&str, &str)] = &[
     ("valkey-9.2", include_str!("valkey-9.2.conf")),
 ];
 
-/// The file with every path in `dir`.
+/// Rewrites every path in a config file to point into `dir`.
 fn moved(file: &str, dir: &Directory) -> String {
     let place = |name: &str| format!("{} ", dir.path(name).display());
     let lines = file.lines().map(|line| match line.split_once(' ') {

@@ -1,4 +1,4 @@
-//! The node started as packages, containers and charts start redis-server, with their files and flags.
+//! Starts the node with the files and flags that packages, containers and Helm charts use for redis-server.
 
 use std::fs;
 use std::os::linux::net::SocketAddrExt;
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::process::{Directory, Node, almandine, almandine_in, run, until};
 
-/// Nothing else stands between the test and a socket that stays silent.
+/// Read timeout that keeps a test from hanging on a silent socket.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Waits for a message that begins so; a stage that lasts is told again and again.
+/// Waits for a notification that starts with `prefix`, skipping repeats of earlier stages.
 fn hear(socket: &UnixDatagram, beginning: &str) -> String {
     loop {
         let mut message = [0; 4096];
@@ -35,7 +35,7 @@ fn systemd_hears_that_the_node_loads_is_ready_and_ends() {
         let socket = socket.unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         let environment = [("NOTIFY_SOCKET", address.as_str())];
-        // Debian's unit: the file says that the node goes to the background, a flag that it does not.
+        // As in Debian's unit: the file enables `daemonize` and a flag disables it.
         let unit = ["--supervised", "systemd", "--daemonize", "no"];
         let mut node = Node::start("notify", "daemonize yes\n", &environment, &unit, "");
         let loading = hear(&socket, "STATUS=Loading");
@@ -89,12 +89,12 @@ fn upstart_sees_the_node_stop_when_it_is_ready() {
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }
 
-/// A process that is no child of the test.
+/// The PID of a process that is not a child of the test.
 struct Daemon(String);
 
 impl Daemon {
     fn is_there(&self) -> bool {
-        // The process may be dead, and its new parent may not have looked yet.
+        // It may be a zombie that its new parent has not reaped yet.
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.0));
         stat.is_ok_and(|stat| !stat.contains(") Z "))
     }
@@ -116,7 +116,7 @@ impl Drop for Daemon {
     }
 }
 
-/// Units of type forking and init scripts: when the started process ends, clients can connect and the pidfile is there.
+/// `Type=forking` units and init scripts expect the socket and PID file to exist when the parent exits.
 #[test]
 fn a_daemon_can_be_reached_when_its_parent_has_ended() {
     let dir = Directory::new("daemon");
@@ -178,7 +178,7 @@ fn a_daemon_that_cannot_start_is_told_of_by_its_parent() {
     assert!(parent.err.contains("node.sock"), "{}", parent.err);
 }
 
-/// Bitnami's chart names its files by flags, and takes commands away in them.
+/// Bitnami's chart passes its config files with `--include` and disables commands in them.
 #[test]
 fn files_of_charts_are_included_by_flags() {
     let dir = Directory::new("chart");
@@ -209,7 +209,7 @@ fn files_of_charts_are_included_by_flags() {
     );
 }
 
-/// Redis 6 and later and Valkey add such lines when they write a file anew.
+/// CONFIG REWRITE in Redis 6+ and Valkey adds a `user default` line.
 #[test]
 fn the_default_user_of_a_rewritten_file_is_ours() {
     let hash = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
@@ -265,7 +265,7 @@ fn flags_of_redis_that_are_no_parameters_are_taken() {
     let mut node = Node::start("alice", "", &[], &user, "");
     assert_eq!(node.ask("AUTH alice x"), "+OK\r\n");
     assert!(node.say("GET a").starts_with("-NOPERM "));
-    // The entry point of Redis 8's image.
+    // Flags passed by the entry point of the Redis 8 image.
     let modules = [
         "--loadmodule",
         "/usr/local/lib/redis/modules//rejson.so",
@@ -288,7 +288,7 @@ fn a_log_that_was_moved_away_goes_on_under_its_name() {
         let old = node.dir.path(&format!("node.log.{round}"));
         fs::rename(&log, &old).unwrap();
         let before = fs::read(&old).unwrap();
-        // As `compress` of logrotate does.
+        // Mimic logrotate's `compress`.
         fs::remove_file(&old).unwrap();
         assert!(!before.is_empty());
         assert_eq!(

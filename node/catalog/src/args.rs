@@ -4,7 +4,7 @@ use almandine_protocol::{Span, number};
 
 use crate::Fault;
 
-/// The arguments of a request, the command's name first. Slices of the read buffer: copying this copies no byte.
+/// A request's arguments, starting with the command name. Borrows the read buffer, so it is cheap to copy.
 #[derive(Debug, Clone, Copy)]
 pub struct Args<'a> {
     buffer: &'a [u8],
@@ -12,13 +12,13 @@ pub struct Args<'a> {
 }
 
 impl<'a> Args<'a> {
-    /// The arguments that `spans` cut from `buffer`.
+    /// Creates a view of the arguments at `spans` in `buffer`.
     #[inline]
     pub fn new(buffer: &'a [u8], spans: &'a [Span]) -> Self {
         Args { buffer, spans }
     }
 
-    /// How many, the name included.
+    /// Returns the number of arguments, including the command name.
     #[inline]
     pub fn len(self) -> usize {
         self.spans.len()
@@ -30,15 +30,15 @@ impl<'a> Args<'a> {
         self.spans.is_empty()
     }
 
-    /// Argument `i`; the caller knows by the arity that there is one.
+    /// Returns argument `i`. Panics if it is missing; callers rely on the arity check.
     #[inline]
     pub fn at(self, i: usize) -> &'a [u8] {
         let Span { start, end } = self.spans[i];
         &self.buffer[start as usize..end as usize]
     }
 
-    /// The command's name as a word, first byte lowest, zero padded, and its length: of up to eight bytes, and only where
-    /// the buffer can be read so far without a look at its end. Whoever gets none reads bytes.
+    /// Returns the command name as a zero-padded little-endian `u64`, and its length. Returns `None` unless the name
+    /// has 1 to 8 bytes and the buffer allows an 8-byte load; callers then compare bytes.
     #[inline]
     pub fn name_word(self) -> Option<(u64, u32)> {
         let Span { start, end } = *self.spans.first()?;
@@ -47,20 +47,20 @@ impl<'a> Args<'a> {
         matches!(length, 1..=8).then(|| (word & (u64::MAX >> (64 - 8 * length)), length))
     }
 
-    /// Argument `i` if there is one.
+    /// Returns argument `i`, if present.
     #[inline]
     pub fn get(self, i: usize) -> Option<&'a [u8]> {
         (i < self.spans.len()).then(|| self.at(i))
     }
 
-    /// Whether argument `i` is `word`, in any letter case.
+    /// Returns whether argument `i` equals `word`, ignoring ASCII case.
     #[inline]
     pub fn is(self, i: usize, word: &str) -> bool {
         self.get(i)
             .is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
     }
 
-    /// Argument `i` as a 64-bit integer, else `ERR value is not an integer or out of range`.
+    /// Parses argument `i` as an `i64`, or fails with `ERR value is not an integer or out of range`.
     #[inline]
     pub fn integer(self, i: usize) -> Result<i64, Fault> {
         self.get(i)
@@ -68,7 +68,7 @@ impl<'a> Args<'a> {
             .ok_or(Fault::NOT_INTEGER)
     }
 
-    /// Argument `i` as a double, else `ERR value is not a valid float`.
+    /// Parses argument `i` as an `f64`, or fails with `ERR value is not a valid float`.
     #[inline]
     pub fn double(self, i: usize) -> Result<f64, Fault> {
         self.get(i)
@@ -76,7 +76,7 @@ impl<'a> Args<'a> {
             .ok_or(Fault::NOT_FLOAT)
     }
 
-    /// The request that begins with argument `i`, as COMMAND GETKEYS is given one.
+    /// Returns the nested request that starts at argument `i`, as passed to COMMAND GETKEYS.
     #[inline]
     pub fn tail(self, i: usize) -> Args<'a> {
         Args {
@@ -85,8 +85,8 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// The request as it would be written for other servers, if it stands so in the buffer: then nobody need write it anew.
-    /// None too where it would be long to find out.
+    /// Returns the raw request if it is already canonical RESP, so it can be propagated without re-encoding. To stay
+    /// cheap, only recognizes up to 9 arguments of up to 99 bytes each.
     pub fn as_written(self) -> Option<&'a [u8]> {
         let [first, ..] = self.spans else { return None };
         let (mut begin, mut end) = (first.start as usize, None);
@@ -117,14 +117,14 @@ impl<'a> Args<'a> {
         self.buffer.get(begin..end?)
     }
 
-    /// Where these bytes begin, if they are those before `end`.
+    /// Returns the start offset of `bytes` if they immediately precede `end`.
     #[inline]
     fn stands_before<const N: usize>(self, end: usize, bytes: [u8; N]) -> Option<usize> {
         let (head, found) = self.buffer.get(..end)?.split_last_chunk()?;
         (*found == bytes).then_some(head.len())
     }
 
-    /// The arguments from `i` on.
+    /// Iterates over the arguments starting at `i`.
     #[inline]
     pub fn from(
         self,
@@ -147,7 +147,7 @@ impl OwnedRequest {
         OwnedRequest::new(args.from(0))
     }
 
-    /// A request of these arguments.
+    /// Builds a request by copying `args`.
     pub fn new<'a>(args: impl ExactSizeIterator<Item = &'a [u8]>) -> Self {
         let (mut buffer, mut spans) = (Vec::new(), Vec::with_capacity(args.len()));
         for arg in args {
@@ -161,12 +161,12 @@ impl OwnedRequest {
         OwnedRequest { buffer, spans }
     }
 
-    /// The arguments.
+    /// Borrows the arguments.
     pub fn args(&self) -> Args<'_> {
         Args::new(&self.buffer, &self.spans)
     }
 
-    /// Bytes it has on the wire as an array of bulk strings.
+    /// Returns the encoded size in bytes as a RESP array of bulk strings.
     pub fn wire_size(&self) -> usize {
         let header = |n: usize| 3 + n.checked_ilog10().unwrap_or(0) as usize + 1;
         let args = self.spans.iter().map(|span| span.range().len());
@@ -176,7 +176,7 @@ impl OwnedRequest {
                 .sum::<usize>()
     }
 
-    /// Bytes it holds.
+    /// Returns the heap usage in bytes.
     pub fn memory(&self) -> usize {
         self.buffer.len() + self.spans.len() * size_of::<Span>()
     }
@@ -188,7 +188,7 @@ mod tests {
 
     use super::*;
 
-    /// What [`Args::as_written`] says of each request, and what would be written.
+    /// Returns the result of [`Args::as_resp`] and the re-encoded form of each request.
     fn told(bytes: &[u8]) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
         let mut batch = Batch::default();
         let parsed = Parser::default().parse(bytes, &Limits::default(), &mut batch);

@@ -12,7 +12,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The first word of a message of this kind.
+    /// Returns the type tag that starts a pub/sub message of this kind.
     pub fn message(self) -> &'static str {
         match self {
             Kind::Channel => "message",

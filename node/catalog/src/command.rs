@@ -1,6 +1,6 @@
-//! The vocabulary of a table entry.
+//! Types that make up a command table entry.
 //!
-//! What runs a command is none of our business: an entry holds any `H`.
+//! Entries are generic over the handler type `H`, which the engine supplies.
 
 use std::borrow::Cow;
 
@@ -11,43 +11,43 @@ use crate::keys::KeyParser;
 /// One command or subcommand. COMMAND, ACL, routing, arity errors, docs and statistics all read this entry.
 #[derive(Debug)]
 pub struct Command<H: 'static> {
-    /// Lower case; a subcommand carries its container: `config|get`.
+    /// Lowercase name. Subcommands include their container: `config|get`.
     pub name: &'static str,
-    /// Number of arguments, the name included; negative = at least.
+    /// Number of arguments, including the name. `-n` means at least `n`.
     pub arity: i32,
-    /// As COMMAND INFO lists them.
+    /// Flags reported by COMMAND INFO.
     pub flags: Flags,
-    /// Categories beyond those that follow from the flags (see [`Command::categories`]).
+    /// ACL categories in addition to those implied by the flags (see [`Command::categories`]).
     pub acl: Acl,
-    /// Where the keys are.
+    /// Positions of the key arguments.
     pub keys: &'static [KeySpec],
-    /// Finds the keys where the specs cannot, because options decide about them.
+    /// Custom key extraction for commands whose keys depend on their options.
     pub key_parser: Option<KeyParser>,
-    /// Which databases it works on.
+    /// The databases that the command accesses.
     pub databases: DatabaseSpec,
-    /// Which arguments are channels that it listens to or speaks on.
+    /// The arguments that are pub/sub channels.
     pub channels: Channels,
-    /// The heading under which the documentation lists it.
+    /// The documentation group.
     pub group: Group,
-    /// The version of Redis that brought it.
+    /// The Redis version that introduced the command.
     pub since: &'static str,
-    /// One line for people.
+    /// One-line description.
     pub summary: &'static str,
-    /// Order of growth for people, e.g. `O(1)`.
+    /// Time complexity, such as `O(1)`.
     pub complexity: &'static str,
     /// The arguments in the synopsis language of `docs.rs`.
     pub args: &'static str,
-    /// What the server must know of it beyond what COMMAND INFO tells.
+    /// Internal flags that COMMAND INFO does not report.
     pub traits: Traits,
-    /// Which of its arguments no log may show.
+    /// The arguments to redact in logs.
     pub secrets: Secrets,
-    /// What clients and proxies should know, in the words of COMMAND INFO.
+    /// Command tips for clients and proxies, reported by COMMAND INFO.
     pub tips: &'static [&'static str],
-    /// Since when not to use it, and what to use.
+    /// Deprecation version and replacement.
     pub deprecated: Option<Deprecated>,
-    /// What is to be said of single arguments; mostly nothing.
+    /// Per-argument metadata for COMMAND DOCS.
     pub notes: &'static [Note],
-    /// Who runs it.
+    /// The handler and where it runs.
     pub run: Run<H>,
 }
 
@@ -60,11 +60,11 @@ pub enum Run<H: 'static> {
     Session(H),
     /// With the node's shared state; needs no key.
     Node(H),
-    /// On every shard, the answers are merged. With one shard the same as `Shard`.
+    /// On every shard, with the replies merged. Equivalent to `Shard` if there is only one.
     EveryShard(H),
-    /// Subcommands; the second argument chooses.
+    /// Dispatches to the subcommand named by the second argument.
     Container(&'static [Command<H>]),
-    /// Subcommands, and a handler of its own (run as `Node`) when no second argument is given: COMMAND.
+    /// Like `Container`, with a handler (run as `Node`) for calls without a subcommand. Used by COMMAND.
     ContainerOr(H, &'static [Command<H>]),
 }
 
@@ -72,7 +72,7 @@ pub enum Run<H: 'static> {
 pub type Description = Command<()>;
 
 impl<H: Copy> Command<H> {
-    /// What most entries have in common: `..Command::PLAIN` ends them.
+    /// Default field values, for use as `..Command::PLAIN`.
     pub const PLAIN: Self = Command {
         name: "",
         arity: 0,
@@ -95,7 +95,7 @@ impl<H: Copy> Command<H> {
         run: Run::Container(&[]),
     };
 
-    /// Whether its only key is the first argument after the name.
+    /// Returns whether the command's only key is its first argument.
     #[inline]
     pub fn has_one_key(&self) -> bool {
         matches!(self.keys, [spec] if spec.is_first_argument())
@@ -107,11 +107,11 @@ impl<H: Copy> Command<H> {
         self.traits.contains(Traits::RUNS_TRANSACTION)
     }
 
-    /// All categories: those of the entry and those that follow from its flags.
+    /// Returns the explicit ACL categories and those implied by the flags.
     pub fn categories(&self) -> Acl {
         let flags = self.flags;
         let mut all = self.acl;
-        // A script that only reads is no @read command: it can be anything.
+        // Read-only script commands are not in @read, because they run arbitrary code.
         let reads = flags.contains(Flags::READONLY) && !self.acl.contains(Acl::SCRIPTING);
         all.set(Acl::READ, all.contains(Acl::READ) || reads);
         for (flag, category) in [
@@ -130,7 +130,7 @@ impl<H: Copy> Command<H> {
         }
     }
 
-    /// The name as replies write it: Redis has those of its modules in capitals.
+    /// Returns the name used in replies. Redis reports module commands in uppercase.
     pub fn shown_name(&self) -> Cow<'static, str> {
         match self.group {
             Group::Module => self.name.to_ascii_uppercase().into(),
@@ -138,14 +138,14 @@ impl<H: Copy> Command<H> {
         }
     }
 
-    /// A request has too many arguments, or too few.
+    /// Returns the "wrong number of arguments" error for this command.
     #[cold]
     pub fn wrong_arity(&self) -> Fault {
         Fault::arity(&self.shown_name())
     }
 
-    /// First key, last key (negative = from the end) and step, as clients of old read them; zeros if there are none or
-    /// they cannot be told so.
+    /// Returns the legacy `(first key, last key, step)` triple, or zeros if no such range applies. A negative last key
+    /// counts from the end.
     pub fn key_range(&self) -> (i32, i32, i32) {
         let ranges = self.keys.iter().filter_map(KeySpec::range);
         if let [spec] = self.keys {
@@ -154,7 +154,7 @@ impl<H: Copy> Command<H> {
         let mut whole: Option<(i32, i32)> = None;
         for (first, last, step) in ranges {
             match whole {
-                // Only neighbours with step 1 make one range.
+                // Only adjacent ranges with step 1 can be merged.
                 _ if step != 1 => {}
                 None => whole = Some((first, last)),
                 Some((from, to)) if to == first - 1 => whole = Some((from, last)),
@@ -164,7 +164,7 @@ impl<H: Copy> Command<H> {
         whole.map_or((0, 0, 0), |(first, last)| (first, last, 1))
     }
 
-    /// The subcommands of a container; of any other command none.
+    /// Returns the subcommands, or an empty slice if this is not a container.
     pub fn subcommands(&self) -> &'static [Command<H>] {
         match self.run {
             Run::Container(subcommands) | Run::ContainerOr(_, subcommands) => subcommands,
@@ -172,7 +172,7 @@ impl<H: Copy> Command<H> {
         }
     }
 
-    /// What runs when the request resolves to this very entry; of a bare container nothing.
+    /// Returns the handler, or `None` for a container that requires a subcommand.
     pub fn handler(&self) -> Option<H> {
         match self.run {
             Run::Container(_) => None,
@@ -186,7 +186,7 @@ impl<H: Copy> Command<H> {
 }
 
 bitflags::bitflags! {
-    /// The flags of COMMAND INFO, same names.
+    /// Command flags, named as in COMMAND INFO.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct Flags: u32 {
         const WRITE = 1 << 0;
@@ -215,103 +215,103 @@ bitflags::bitflags! {
 }
 
 bitflags::bitflags! {
-    /// What the server must know of a command beyond what COMMAND INFO tells.
+    /// Internal command flags that COMMAND INFO does not report.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct Traits: u16 {
-        /// It has no keys, looks at none, and leaves nothing behind that other commands would have to look at.
+        /// Accesses no keys and leaves no state that later commands must check.
         const LIGHT = 1 << 0;
-        /// It has keys, and does more than to look at them.
+        /// Has keys, but also does work other than accessing them.
         const BEYOND_KEYS = 1 << 1;
-        /// It runs between MULTI and EXEC, too, instead of being queued.
+        /// Runs immediately inside MULTI instead of being queued.
         const NEVER_QUEUED = 1 << 2;
-        /// It may be used by a subscriber of RESP2, who cannot tell a message from a reply.
+        /// Allowed in RESP2 subscriber mode, where messages and replies are indistinguishable.
         const FOR_SUBSCRIBERS = 1 << 3;
-        /// For people who work on the server itself.
+        /// An internal command, reported as `syscmd` by COMMAND DOCS.
         const SYSTEM = 1 << 4;
-        /// Commands behind it are queued.
+        /// Starts queueing subsequent commands.
         const BEGINS_TRANSACTION = 1 << 5;
-        /// Commands behind it are not queued any more.
+        /// Stops queueing subsequent commands.
         const ENDS_TRANSACTION = 1 << 6;
-        /// It runs the queued commands: their keys and flags count as its own, as do the keys of its conditions.
+        /// Runs the queued commands, and inherits their keys and flags as well as the keys of its conditions.
         const RUNS_TRANSACTION = 1 << 7;
-        /// It is served in a slot that is being migrated, wherever its keys are.
+        /// Served in a migrating slot regardless of which node has its keys.
         const MIGRATES_KEYS = 1 << 8;
-        /// Health checks use it, so it fails while the disk refuses writes.
+        /// Used by health checks, so it fails while disk writes are failing.
         const HEALTH_CHECK = 1 << 9;
-        /// `enable-debug-command` says who may run it.
+        /// Restricted by `enable-debug-command`.
         const PROTECTED = 1 << 10;
-        /// It is not "the next command" of CLIENT CACHING.
+        /// Does not reset the CLIENT CACHING flag.
         const KEEPS_CACHING = 1 << 11;
-        /// Its first argument is no key, but the slot of that argument says which node serves it.
+        /// Routed by the slot of its first argument, which is a cursor rather than a key.
         const ROUTED_BY_CURSOR = 1 << 12;
         /// Its reply depends on keys or functions, although Redis gives it neither the READONLY nor the WRITE flag.
         const INSPECTS_DATA = 1 << 13;
     }
 }
 
-/// Which arguments are channels that a user must be allowed to name. To stop listening is always allowed.
+/// The arguments that are subject to ACL channel checks. Unsubscribing is always allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Channels {
-    /// None.
+    /// No channel arguments.
     None,
-    /// The first behind the name.
+    /// The first argument is a channel.
     First,
-    /// All behind the name.
+    /// Every argument is a channel.
     All,
-    /// All behind the name are patterns of channels.
+    /// Every argument is a channel pattern.
     Patterns,
 }
 
-/// Which arguments tell a password.
+/// The arguments that contain credentials and must be redacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Secrets {
-    /// None.
+    /// No sensitive arguments.
     None,
-    /// All behind the name.
+    /// All arguments after the command name.
     All,
-    /// The two behind the word AUTH.
+    /// The two arguments after AUTH.
     AfterAuth,
-    /// The one behind the word AUTH, and the two behind AUTH2.
+    /// One argument after AUTH, or two after AUTH2.
     OfMigrate,
-    /// All behind the name of the subcommand.
+    /// All arguments after the subcommand name.
     OfSubcommand,
-    /// The values of parameters that are secret; names and values take turns from the third argument on.
+    /// Values of sensitive parameters, in the name-value pairs that follow the subcommand.
     ParameterValues,
 }
 
-/// Since when not to use a command, and what to use.
+/// A command's deprecation notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Deprecated {
-    /// Version of Redis.
+    /// The Redis version that deprecated the command.
     pub since: &'static str,
-    /// In the words of COMMAND DOCS.
+    /// The replacement, as reported by COMMAND DOCS.
     pub replaced_by: &'static str,
 }
 
 impl Deprecated {
-    /// For an entry.
+    /// Builds a value for [`Command::deprecated`].
     pub const fn since(since: &'static str, replaced_by: &'static str) -> Option<Self> {
         Some(Deprecated { since, replaced_by })
     }
 }
 
-/// What is to be said of a single argument beyond the synopsis.
+/// Argument metadata that the synopsis cannot express.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Note {
-    /// From the outermost argument inwards: `expiration/keepttl`.
+    /// Path to the argument, outermost name first: `expiration/keepttl`.
     pub path: &'static str,
-    /// The text to show where it is not the name.
+    /// Display text, if different from the name.
     pub display: Option<&'static str>,
-    /// The version that brought it, where it came later than the command.
+    /// The version that introduced the argument, if later than the command.
     pub since: Option<&'static str>,
     /// The version that deprecated it.
     pub deprecated_since: Option<&'static str>,
-    /// The key spec it belongs to, where counting arguments of type key does not tell.
+    /// Key spec index, if it cannot be inferred from the order of the key arguments.
     pub key_spec: Option<usize>,
 }
 
 impl Note {
-    /// Nothing is said of this argument yet.
+    /// Creates an empty note for the argument at `path`.
     pub const fn on(path: &'static str) -> Self {
         Note {
             path,
@@ -322,21 +322,21 @@ impl Note {
         }
     }
 
-    /// See [`Note::display`].
+    /// Sets the display text.
     #[must_use]
     pub const fn display(self, text: &'static str) -> Self {
         let display = Some(text);
         Note { display, ..self }
     }
 
-    /// See [`Note::since`].
+    /// Sets the version that introduced the argument.
     #[must_use]
     pub const fn since(self, version: &'static str) -> Self {
         let since = Some(version);
         Note { since, ..self }
     }
 
-    /// See [`Note::deprecated_since`].
+    /// Sets the version that deprecated the argument.
     #[must_use]
     pub const fn deprecated(self, version: &'static str) -> Self {
         let deprecated_since = Some(version);
@@ -346,7 +346,7 @@ impl Note {
         }
     }
 
-    /// See [`Note::key_spec`].
+    /// Sets the key spec index.
     #[must_use]
     pub const fn key_spec(self, index: usize) -> Self {
         let key_spec = Some(index);
@@ -355,7 +355,7 @@ impl Note {
 }
 
 bitflags::bitflags! {
-    /// ACL categories. READ, WRITE, FAST, SLOW, ADMIN, DANGEROUS, PUBSUB and BLOCKING follow from the flags.
+    /// ACL categories. READ, WRITE, FAST, SLOW, ADMIN, DANGEROUS, PUBSUB and BLOCKING are implied by command flags.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct Acl: u32 {
         const KEYSPACE = 1 << 0;
@@ -385,7 +385,7 @@ bitflags::bitflags! {
 }
 
 impl Acl {
-    /// The category of this name, in any letter case.
+    /// Looks up a category by name, ignoring case.
     pub fn named(name: &[u8]) -> Option<Acl> {
         let mut known = Acl::all().iter_names();
         let found = known.find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
@@ -394,7 +394,7 @@ impl Acl {
 }
 
 bitflags::bitflags! {
-    /// What a command does with a key; the names of COMMAND GETKEYSANDFLAGS.
+    /// Key access flags, named as in COMMAND GETKEYSANDFLAGS.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct KeyFlags: u16 {
         const RO = 1 << 0;
@@ -411,24 +411,24 @@ bitflags::bitflags! {
     }
 }
 
-/// One place where keys stand.
+/// A Redis key specification, which locates a group of keys in a request.
 #[derive(Debug, Clone, Copy)]
 pub struct KeySpec {
-    /// What happens to these keys.
+    /// How the keys are accessed.
     pub flags: KeyFlags,
-    /// Where to begin.
+    /// The `begin_search` step.
     pub begin: Begin,
-    /// How to go on from there.
+    /// The `find_keys` step.
     pub find: Find,
 }
 
 impl KeySpec {
-    /// The key that is argument `at`.
+    /// Describes a single key at argument `at`.
     pub const fn key(at: i32, flags: KeyFlags) -> Self {
         KeySpec::keys(at, 0, flags)
     }
 
-    /// The arguments from `first` on: up to `last` from the end if that is negative, else so many beyond the first.
+    /// Describes a range of keys starting at `first`. `last` is relative to `first`, or to the end if negative.
     pub const fn keys(first: i32, last: i32, flags: KeyFlags) -> Self {
         KeySpec {
             flags,
@@ -441,7 +441,7 @@ impl KeySpec {
         }
     }
 
-    /// Argument `at` says how many keys follow it.
+    /// Describes a key count at argument `at`, followed by that many keys.
     pub const fn counted(at: i32, flags: KeyFlags) -> Self {
         KeySpec {
             flags,
@@ -454,7 +454,7 @@ impl KeySpec {
         }
     }
 
-    /// Whether it is the first argument after the name and nothing else.
+    /// Returns whether the spec covers exactly the first argument.
     #[inline]
     fn is_first_argument(&self) -> bool {
         let is_key = !self.flags.contains(KeyFlags::NOT_KEY);
@@ -462,7 +462,7 @@ impl KeySpec {
         is_key && begins_there && matches!(self.find, Find::Range { last: 0, .. })
     }
 
-    /// First, last and step of a plain range.
+    /// Returns `(first, last, step)` if the spec is a fixed range.
     fn range(&self) -> Option<(i32, i32, i32)> {
         match (self.begin, self.find) {
             (Begin::Index(first), Find::Range { last, step, .. }) if last >= 0 => {
@@ -474,29 +474,30 @@ impl KeySpec {
     }
 }
 
-/// Where a [`KeySpec`] begins.
+/// Where the search for a [`KeySpec`]'s keys starts.
 #[derive(Debug, Clone, Copy)]
 pub enum Begin {
     /// At this argument.
     Index(i32),
-    /// After this word, looked for from argument `from` (negative = from the end, backwards).
+    /// After the keyword, searching from the given index (backwards from the end if negative).
     Keyword(&'static str, i32),
-    /// Not to be said in general.
+    /// Cannot be expressed as a spec.
     Unknown,
 }
 
-/// How a [`KeySpec`] goes on.
+/// How a [`KeySpec`] finds keys from its start position.
 #[derive(Debug, Clone, Copy)]
 pub enum Find {
-    /// To `last` (relative to the begin; negative = from the end) in steps; `limit` n > 1 = only the first n-th part.
+    /// Every `step`-th argument up to `last` (relative to the start, or to the end if negative). A `limit` above 1 uses
+    /// only the first `1/limit` of the remaining arguments.
     Range { last: i32, step: i32, limit: i32 },
-    /// A count at `at`, the keys from `first`, in steps; all relative to the begin.
+    /// A key count at `at`, then keys every `step` arguments from `first`. Indexes are relative to the start.
     KeyNum { at: i32, first: i32, step: i32 },
-    /// Not to be said in general.
+    /// Cannot be expressed as a spec.
     Unknown,
 }
 
-/// The heading of a command; the names of COMMAND DOCS and COMMAND LIST.
+/// A command's documentation group, named as in COMMAND DOCS and COMMAND LIST.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Group {
     /// `generic`
@@ -517,7 +518,7 @@ pub enum Group {
     Array,
     /// `pathhash`
     PathHash,
-    /// `module`: vector sets, which are one in Redis.
+    /// `module`: vector sets, which Redis implements as a module.
     Module,
     /// `bitmap`
     Bitmap,
@@ -542,7 +543,7 @@ pub enum Group {
 }
 
 impl Group {
-    /// As COMMAND DOCS writes it.
+    /// Returns the name used by COMMAND DOCS.
     pub fn name(self) -> &'static str {
         match self {
             Group::Generic => "generic",

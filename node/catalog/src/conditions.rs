@@ -2,7 +2,7 @@
 
 use crate::Args;
 
-/// Whether nothing but whole conditions follows.
+/// Returns whether the arguments consist entirely of complete conditions.
 pub fn are_whole(args: Args<'_>) -> bool {
     let mut i = 1;
     while let Some((_, width)) = at(args, i) {
@@ -11,7 +11,7 @@ pub fn are_whole(args: Args<'_>) -> bool {
     i == args.len()
 }
 
-/// The key of the condition at argument `i`, and how many arguments that has.
+/// Returns the key and argument count of the condition at argument `i`.
 pub fn at(args: Args<'_>, i: usize) -> Option<(&[u8], usize)> {
     let width = match () {
         () if args.is(i, "nx") || args.is(i, "xx") => 2,
@@ -22,7 +22,7 @@ pub fn at(args: Args<'_>, i: usize) -> Option<(&[u8], usize)> {
     Some((args.at(i + 1), width))
 }
 
-/// The keys that the conditions of EXEC name, each with its place among the arguments.
+/// Iterates over the argument index and key of each condition.
 pub fn keys(args: Args<'_>) -> impl Iterator<Item = (usize, &[u8])> {
     let mut i = 1;
     std::iter::from_fn(move || {

@@ -1,45 +1,46 @@
-//! Which databases a request is about: for access rules.
+//! Determines which databases a request accesses, for ACL checks.
 //!
-//! Most requests are about the database that the client has selected. The entries of the others have a [`DatabaseSpec`].
+//! Most commands use the selected database. The exceptions declare a [`DatabaseSpec`].
 
 use almandine_protocol::number;
 
 use crate::{Acl, Args, Command, Flags, keys};
 
-/// Where a command names databases.
+/// How a command specifies the databases it accesses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DatabaseSpec {
-    /// Nowhere: it works on the selected one, if on any.
+    /// Uses the selected database, if any.
     Selected,
-    /// The first argument, which is the selected one afterwards.
+    /// Selects the database given by the first argument.
     Selects,
-    /// The first two arguments.
+    /// Uses the databases given by the first two arguments.
     Pair,
-    /// Nowhere: it works on every one.
+    /// Uses all databases.
     All,
-    /// The second argument is the target, the selected one the source.
+    /// The selected database is the source, and the second argument is the target.
     TargetArgument,
-    /// The option DB behind two keys names the target.
+    /// The selected database is the source, and a DB option after two keys is the target.
     TargetOption,
 }
 
-/// A database that a request is about.
+/// A database that a request accesses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Database {
-    /// The one that is selected.
+    /// The client's selected database.
     Selected,
-    /// Every one.
+    /// All databases.
     All,
-    /// One that an argument names.
+    /// A database given by an argument.
     Named {
-        /// Which argument it is.
+        /// Argument index.
         at: usize,
-        /// Its number.
+        /// Database number.
         number: u32,
     },
 }
 
-/// Shows `visit` the databases of a request whose arity is right. A name that is no number is left to the handler to refuse.
+/// Calls `visit` for each database accessed. The arity must be valid. Unparsable numbers are skipped, for the handler
+/// to reject.
 pub fn each<H: Copy>(command: &Command<H>, args: Args<'_>, mut visit: impl FnMut(Database)) {
     let named = |at: usize| {
         let number = args.get(at).and_then(number::parse_i64);
@@ -64,7 +65,7 @@ pub fn each<H: Copy>(command: &Command<H>, args: Args<'_>, mut visit: impl FnMut
     }
 }
 
-/// Whether it looks at the database at all.
+/// Returns whether the command accesses the keyspace.
 fn is_about_data<H: Copy>(command: &Command<H>) -> bool {
     const LOOKS: Flags = Flags::READONLY.union(Flags::WRITE);
     command.flags.intersects(LOOKS)

@@ -1,15 +1,15 @@
-//! The synopsis language of [`Command::args`], and COMMAND DOCS' view of it.
+//! Parses the synopsis in [`Command::args`] and renders it for COMMAND DOCS.
 //!
 //! | synopsis | argument |
 //! |---|---|
-//! | `name`, `name:type` | a value; the type is `string` unless said |
-//! | `TOKEN name:type` | a value after a word |
-//! | `TOKEN`, `name=TOKEN` | a word alone; its name is the word in lower case unless said |
-//! | `name=<a\|b>` | one of several |
-//! | `name=(a b)`, `TOKEN name=(a b)` | several together |
+//! | `name`, `name:type` | a value; the type defaults to `string` |
+//! | `TOKEN name:type` | a value preceded by a token |
+//! | `TOKEN`, `name=TOKEN` | a pure token; the name defaults to the token in lowercase |
+//! | `name=<a\|b>` | one of several alternatives |
+//! | `name=(a b)`, `TOKEN name=(a b)` | a block of arguments |
 //! | `[x]` | optional |
 //! | `x...` | one or more |
-//! | `{TOKEN x}...` | one or more, the word each time |
+//! | `{TOKEN x}...` | one or more, repeating the token |
 
 use almandine_protocol::Reply;
 
@@ -18,19 +18,19 @@ use crate::{Command, KeyFlags, Note, Traits};
 /// One argument of a synopsis.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Argument {
-    /// As COMMAND DOCS names it.
+    /// The name reported by COMMAND DOCS.
     pub name: String,
-    /// What may be said here.
+    /// The argument type.
     pub kind: Kind,
-    /// The word before it, or the word that it is.
+    /// The keyword that precedes the value, or the keyword itself for a pure token.
     pub token: Option<&'static str>,
     /// May be left out.
     pub optional: bool,
     /// May be repeated.
     pub multiple: bool,
-    /// The token is repeated with it.
+    /// The token is repeated before each value.
     pub multiple_token: bool,
-    /// The parts of a block, the choices of a one-of.
+    /// The members of a block or the alternatives of a one-of.
     pub parts: Vec<Argument>,
 }
 
@@ -70,7 +70,7 @@ impl Kind {
         Kind::Block,
     ];
 
-    /// As COMMAND DOCS writes it.
+    /// Returns the name used by COMMAND DOCS.
     pub fn name(self) -> &'static str {
         match self {
             Kind::String => "string",
@@ -86,16 +86,16 @@ impl Kind {
     }
 }
 
-/// What is wrong with a synopsis, and at which byte.
+/// A syntax error in a synopsis.
 #[derive(Debug, PartialEq, Eq)]
 pub struct BadSynopsis {
-    /// What was expected.
+    /// Description of the expected input.
     pub expected: &'static str,
     /// Offset in the synopsis.
     pub at: usize,
 }
 
-/// Reads a synopsis.
+/// Parses a synopsis.
 pub fn arguments(synopsis: &'static str) -> Result<Vec<Argument>, BadSynopsis> {
     let mut parser = Parser {
         text: synopsis,
@@ -170,9 +170,9 @@ fn write_arguments<H: Copy>(reply: &mut Reply<'_>, command: &Command<H>, argumen
 
 struct Writer<'a, H: 'static> {
     command: &'a Command<H>,
-    /// Names from the outermost argument to the one being written, parted by slashes.
+    /// Slash-separated path of the current argument.
     path: String,
-    /// Arguments of type key so far: the n-th belongs to the n-th key spec.
+    /// Number of key arguments seen so far. The n-th belongs to the n-th key spec.
     keys: usize,
 }
 
@@ -325,7 +325,7 @@ impl Parser {
         Ok(argument)
     }
 
-    /// The only argument up to `close`.
+    /// Parses exactly one argument followed by `close`.
     fn only(&mut self, close: &'static str) -> Result<Argument, BadSynopsis> {
         let mut inner = self.sequence()?;
         self.want(close)?;
@@ -353,7 +353,7 @@ impl Parser {
         }
     }
 
-    /// What stands behind `name=`.
+    /// Parses the definition after `name=`.
     fn defined(&mut self, name: &'static str) -> Result<Argument, BadSynopsis> {
         if self.eat("<") {
             let mut argument = Argument::value(name, Kind::OneOf);
@@ -372,7 +372,7 @@ impl Parser {
             self.want(")")?;
             return Ok(argument);
         }
-        // The word may be an equals sign itself.
+        // The token may itself be an equals sign.
         let token = if self.eat("=") {
             "="
         } else {
@@ -391,7 +391,7 @@ impl Parser {
         }
     }
 
-    /// A token alone, or with the value that follows it.
+    /// Parses a pure token, or a token and its value.
     fn token(&mut self, token: &'static str) -> Result<Argument, BadSynopsis> {
         let value_follows = self
             .rest()
@@ -400,7 +400,7 @@ impl Parser {
         if value_follows {
             self.want(" ")?;
             let mut argument = self.argument()?;
-            // `TOKEN name=TOKEN2` would need two words for one argument.
+            // `TOKEN name=TOKEN2` would give one argument two tokens.
             if argument.token.replace(token).is_some() {
                 return Err(self.expected("a value behind a token"));
             }
@@ -451,7 +451,7 @@ impl Parser {
     }
 }
 
-/// Names of arguments begin with a lower-case letter, everything else is said as it stands.
+/// Returns whether `word` is a literal token. Argument names start with a lowercase letter.
 fn is_token(word: &str) -> bool {
     !word.starts_with(|c: char| c.is_ascii_lowercase())
 }
@@ -460,7 +460,7 @@ fn is_token(word: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// A short form of the parsed synopsis, to compare with.
+    /// Renders the parsed synopsis compactly for assertions.
     fn shape(synopsis: &'static str) -> String {
         fn one(argument: &Argument) -> String {
             let token = argument.token.map(|token| format!("{token}!"));

@@ -1,4 +1,4 @@
-//! The classes of keyspace events, as `notify-keyspace-events` names them.
+//! Keyspace event classes for `notify-keyspace-events`.
 
 bitflags::bitflags! {
     /// The classes of `notify-keyspace-events`.
@@ -34,13 +34,13 @@ bitflags::bitflags! {
         const MODULE = 1 << 13;
         /// `a`
         const ARRAY = 1 << 14;
-        /// `S`: publish the parts that a change is about to `__subkeyspace@<db>__:<key>`.
+        /// `S`: publish the affected subkeys (such as hash fields) to `__subkeyspace@<db>__:<key>`.
         const PARTS_BY_KEY = 1 << 15;
-        /// `T`: publish them to `__subkeyevent@<db>__:<event>`.
+        /// `T`: publish the affected subkeys to `__subkeyevent@<db>__:<event>`.
         const PARTS_BY_EVENT = 1 << 16;
-        /// `I`: publish the event to `__subkeyspaceitem@<db>__:<key>\n<part>`, for each part.
+        /// `I`: publish the event to `__subkeyspaceitem@<db>__:<key>\n<subkey>` for each subkey.
         const EVENT_BY_PART = 1 << 17;
-        /// `V`: publish the parts to `__subkeyspaceevent@<db>__:<event>|<key>`.
+        /// `V`: publish the affected subkeys to `__subkeyspaceevent@<db>__:<event>|<key>`.
         const PARTS_BY_BOTH = 1 << 18;
         /// `p`
         const PATH_HASH = 1 << 19;
@@ -48,7 +48,7 @@ bitflags::bitflags! {
         const OVERWRITTEN = 1 << 20;
         /// `c`
         const TYPE_CHANGED = 1 << 21;
-        /// All four.
+        /// All four subkey channels.
         const PARTS = 15 << 15;
     }
 }

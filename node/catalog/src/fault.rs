@@ -1,11 +1,12 @@
-//! What a command may be refused with, in exactly Redis's words.
+//! Error replies, worded exactly as in Redis.
 
 use std::borrow::Cow;
 
 use almandine_protocol::before_nul;
 use almandine_storage::WrongType;
 
-/// An error reply, code word first, without the leading dash. Bytes: it may quote a request.
+/// An error reply, starting with its code and without the leading dash. Stored as bytes because it may quote the
+/// request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault(Cow<'static, [u8]>);
 
@@ -13,49 +14,49 @@ impl Fault {
     /// The key holds another type.
     pub const WRONG_TYPE: Fault =
         Fault::new("WRONGTYPE Operation against a key holding the wrong kind of value");
-    /// Options that do not fit together or are unknown.
+    /// Unknown or conflicting options.
     pub const SYNTAX: Fault = Fault::new("ERR syntax error");
     /// Not a 64-bit integer.
     pub const NOT_INTEGER: Fault = Fault::new("ERR value is not an integer or out of range");
-    /// A 64-bit integer where one of 32 bits is wanted.
+    /// An integer that does not fit in 32 bits.
     pub const NOT_INT32: Fault =
         Fault::new("ERR value is out of range, value must between -2147483648 and 2147483647");
     /// Not a float.
     pub const NOT_FLOAT: Fault = Fault::new("ERR value is not a valid float");
     /// A number outside its range.
     pub const OUT_OF_RANGE: Fault = Fault::new("ERR value is out of range");
-    /// A count whose negative is no count.
+    /// A count of `i64::MIN`, which cannot be negated.
     pub const NOT_NEGATABLE: Fault = Fault::new(
         "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
     );
     /// A count must not be negative.
     pub const NOT_POSITIVE: Fault = Fault::new("ERR value is out of range, must be positive");
-    /// RENAME, LSET, ... of nothing.
+    /// A command such as RENAME or LSET was given a missing key.
     pub const NO_SUCH_KEY: Fault = Fault::new("ERR no such key");
-    /// LSET beyond the ends.
+    /// An LSET index is out of bounds.
     pub const INDEX_OUT_OF_RANGE: Fault = Fault::new("ERR index out of range");
-    /// SELECT, MOVE, COPY, SWAPDB beyond `databases`.
+    /// A database number is outside the range set by `databases`.
     pub const DB_OUT_OF_RANGE: Fault = Fault::new("ERR DB index is out of range");
-    /// INCR and friends beyond 64 bits.
+    /// An integer increment overflows 64 bits.
     pub const INCREMENT_OVERFLOW: Fault = Fault::new("ERR increment or decrement would overflow");
-    /// INCRBYFLOAT and friends.
+    /// A float increment has a non-finite result.
     pub const INCREMENT_NAN: Fault = Fault::new("ERR increment would produce NaN or Infinity");
-    /// APPEND, SETRANGE beyond `proto-max-bulk-len`.
+    /// APPEND or SETRANGE would exceed `proto-max-bulk-len`.
     pub const STRING_TOO_LONG: Fault =
         Fault::new("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
-    /// A fixed text.
+    /// Creates an error from a static message.
     pub const fn new(text: &'static str) -> Self {
         Fault(Cow::Borrowed(text.as_bytes()))
     }
 
-    /// A text made for the occasion.
+    /// Creates an error from an owned message.
     pub fn text(text: impl Into<String>) -> Self {
         Fault(Cow::Owned(text.into().into_bytes()))
     }
 
-    /// A text around bytes of the request, which are repeated as they are: up to a NUL, for Redis prints them with C's
-    /// `%s`, and without line ends at the end of the text.
+    /// Creates an error that quotes request bytes. As in Redis, which uses `%s`, the quote stops at the first NUL and
+    /// trailing line breaks are removed from the message.
     pub fn quoting(before: &str, quoted: &[u8], after: &str) -> Self {
         let mut text = [before.as_bytes(), before_nul(quoted), after.as_bytes()].concat();
         let kept = text.iter().rposition(|byte| !b"\r\n".contains(byte));
@@ -63,24 +64,24 @@ impl Fault {
         Fault(Cow::Owned(text))
     }
 
-    /// The whole text.
+    /// Returns the full message, including the code.
     pub fn text_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// `ERR wrong number of arguments for 'x' command`; `name` in lower case, a subcommand as `config|get`.
+    /// Returns `ERR wrong number of arguments for 'x' command`. `name` is lowercase, such as `config|get`.
     pub fn arity(name: &str) -> Self {
         Fault::text(format!(
             "ERR wrong number of arguments for '{name}' command"
         ))
     }
 
-    /// `ERR invalid expire time in 'x' command`.
+    /// Returns `ERR invalid expire time in 'x' command`.
     pub fn invalid_expire(name: &str) -> Self {
         Fault::text(format!("ERR invalid expire time in '{name}' command"))
     }
 
-    /// Whether it sends the client elsewhere, or says that nobody serves the slot.
+    /// Returns whether this is a redirect or another cluster routing error.
     pub fn is_redirection(&self) -> bool {
         matches!(
             self.code(),
@@ -88,7 +89,7 @@ impl Fault {
         )
     }
 
-    /// The first word, which INFO errorstats counts by.
+    /// Returns the error code (the first word), by which INFO errorstats groups errors.
     pub fn code(&self) -> &str {
         let word = self.0.split(|byte| *byte == b' ').next();
         word.and_then(|word| std::str::from_utf8(word).ok())

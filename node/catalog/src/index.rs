@@ -1,7 +1,7 @@
-//! Every command by its name and by its number, without its handler.
+//! Command lookup by name and by ID, without handlers.
 //!
-//! A name is read as machine words in lower case: the first eight bytes decide most look-ups with one comparison. Commands and
-//! subcommands are numbered together by [`CommandId`], so that statistics and permissions are plain arrays.
+//! Names are compared as lowercase 64-bit words, so most lookups take one comparison. Commands and subcommands share
+//! one [`CommandId`] space, which lets statistics and permissions use plain arrays.
 
 mod describe;
 mod errors;
@@ -15,38 +15,38 @@ pub use self::errors::{
 use self::names::Names;
 use crate::{Args, Command, Description, Fault, Renames};
 
-/// The number of a command or subcommand in its [`CommandIndex`]: dense from 0 to [`CommandIndex::count`].
+/// Identifies a command or subcommand. IDs are dense in `0..`[`CommandIndex::count`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct CommandId(u16);
 
 impl CommandId {
-    /// For arrays that hold something per command.
+    /// Returns the index into per-command arrays.
     #[inline]
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
 }
 
-/// See the module. Built once for a process, and never written again.
+/// An immutable index of all commands, built once per process.
 pub struct CommandIndex {
     entries: Vec<Entry>,
-    /// Those that are called as the table calls them.
+    /// Commands that have not been renamed.
     names: Names,
-    /// Names that the configuration has given.
+    /// Names assigned by `rename-command`.
     renamed: Vec<(Vec<u8>, CommandId)>,
-    /// Names of the table that are no client's.
+    /// Original names of renamed or disabled commands, which clients cannot use.
     withdrawn: Vec<(&'static str, CommandId)>,
 }
 
 struct Entry {
     command: &'static Description,
-    /// Of a container.
+    /// Present only for container commands.
     subcommands: Option<Names>,
     is_callable: bool,
 }
 
 impl CommandIndex {
-    /// Numbers commands and their subcommands; returns them too, in the order of their numbers. The descriptions are never freed.
+    /// Assigns IDs, and returns the index and all commands and subcommands in ID order. Leaks the descriptions.
     pub fn build<H: Copy>(
         commands: impl Iterator<Item = &'static Command<H>>,
         renames: &Renames,
@@ -89,12 +89,12 @@ impl CommandIndex {
         (index, numbered)
     }
 
-    /// Knows no command.
+    /// Creates an index with no commands.
     pub fn empty() -> CommandIndex {
         CommandIndex::build::<()>(std::iter::empty(), &Renames::of(|_| None)).0
     }
 
-    /// How many commands and subcommands there are.
+    /// Returns the number of commands and subcommands.
     pub fn count(&self) -> usize {
         self.entries.len()
     }
@@ -105,29 +105,29 @@ impl CommandIndex {
         (index < self.count()).then_some(CommandId(id))
     }
 
-    /// Every number, each container before its subcommands.
+    /// Iterates over all IDs. Containers precede their subcommands.
     pub fn ids(&self) -> impl Iterator<Item = CommandId> {
         (0..self.count()).filter_map(|index| self.id_at(index))
     }
 
-    /// The numbers of those that clients have a name for.
+    /// Iterates over the commands that `rename-command` has not disabled.
     pub fn callable(&self) -> impl Iterator<Item = CommandId> {
         self.ids().filter(|id| self.entries[id.index()].is_callable)
     }
 
-    /// The number of a command by the name that clients have for it, in any letter case.
+    /// Looks up a command by its client-visible name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<CommandId> {
         let found = self.names.find(name, &self.entries);
         found.or_else(|| find_among(&self.renamed, name))
     }
 
-    /// The number of a subcommand by its own name (`get` of `config`) in any letter case.
+    /// Looks up a subcommand by its short name (`get` for `config|get`), ignoring case.
     pub fn find_subcommand(&self, container: CommandId, name: &[u8]) -> Option<CommandId> {
         let subcommands = self.entries[container.index()].subcommands.as_ref()?;
         subcommands.find(name, &self.entries)
     }
 
-    /// A command or subcommand by its full name as COMMAND prints it, `get` or `config|get`, in any letter case.
+    /// Looks up a full name such as `get` or `config|get`, ignoring case.
     pub fn find_full(&self, name: &[u8]) -> Option<CommandId> {
         match name.iter().position(|byte| *byte == b'|') {
             None => self.find(name),
@@ -135,14 +135,13 @@ impl CommandIndex {
         }
     }
 
-    /// The number of a command or subcommand by its name in the table, `get` or `config|get`, in any letter case and whatever
-    /// clients call it: rules about commands outlive new names.
+    /// Looks up a full name, ignoring case and `rename-command`, so that ACL rules survive renames.
     pub fn find_own(&self, name: &[u8]) -> Option<CommandId> {
         let is_it = |id: &CommandId| self[*id].name.as_bytes().eq_ignore_ascii_case(name);
         self.ids().find(is_it)
     }
 
-    /// The numbers of the subcommands of a container.
+    /// Iterates over a container's subcommands.
     pub fn subcommands(&self, container: CommandId) -> impl Iterator<Item = CommandId> {
         let name = self[container].name;
         self.ids().filter(move |id| {
@@ -151,11 +150,11 @@ impl CommandIndex {
         })
     }
 
-    /// What a request asks for: of a container the subcommand that its second argument names, or the container itself if
-    /// there is no second argument. The arity is not checked.
+    /// Resolves a request to its command or subcommand, without checking arity. A container with no arguments resolves
+    /// to itself.
     ///
     /// # Errors
-    /// There is no such command or subcommand.
+    /// Fails if the command or subcommand is unknown.
     #[inline]
     pub fn resolve(&self, args: Args<'_>) -> Result<CommandId, Fault> {
         if let Some((word, length)) = args.name_word()
@@ -167,11 +166,11 @@ impl CommandIndex {
         self.resolve_any(args)
     }
 
-    /// As [`CommandIndex::resolve`], for a request out of a file or a stream: it may call a command by the name of the table too,
-    /// whatever clients call it.
+    /// Resolves a request from the AOF or the replication stream. Unlike [`CommandIndex::resolve`], also accepts the
+    /// original names of renamed commands.
     ///
     /// # Errors
-    /// There is no such command or subcommand.
+    /// Fails if the command or subcommand is unknown.
     pub fn resolve_written(&self, args: Args<'_>) -> Result<CommandId, Fault> {
         self.resolve(args).or_else(|fault| {
             let name = args.get(0).unwrap_or_default();
@@ -180,7 +179,7 @@ impl CommandIndex {
         })
     }
 
-    /// For names that are long or unknown, and for containers.
+    /// Slow path for long or unknown names and for containers.
     #[inline(never)]
     fn resolve_any(&self, args: Args<'_>) -> Result<CommandId, Fault> {
         match self.find(args.get(0).unwrap_or_default()) {
@@ -189,7 +188,7 @@ impl CommandIndex {
         }
     }
 
-    /// The command `id`, or the subcommand of it that is asked for.
+    /// Resolves the subcommand if `id` is a container; otherwise returns `id`.
     fn resolve_within(&self, id: CommandId, args: Args<'_>) -> Result<CommandId, Fault> {
         if args.len() == 1 || self.entries[id.index()].subcommands.is_none() {
             return Ok(id);

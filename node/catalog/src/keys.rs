@@ -1,7 +1,7 @@
-//! The keys of a request: for routing, for access rules, for COMMAND GETKEYS.
+//! Allocation-free key extraction for routing, ACL checks and COMMAND GETKEYS.
 //!
-//! The key specs of the table entry say where keys stand. A few commands cannot be described by specs alone (SORT with
-//! STORE, MIGRATE with KEYS, what SET does to its key); their entries name a [`KeyParser`]. Nothing allocates.
+//! Key specs locate the keys of most commands. Where specs are not enough (SORT with STORE, MIGRATE with KEYS, the
+//! access flags of SET), the entry names a [`KeyParser`].
 
 use almandine_protocol::number;
 
@@ -10,17 +10,17 @@ use crate::{Args, Begin, Command, Find, Flags, KeyFlags, KeySpec};
 /// A key of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Key {
-    /// Which argument it is.
+    /// Argument index.
     pub at: usize,
-    /// What the command does with it.
+    /// How the command accesses the key.
     pub flags: KeyFlags,
 }
 
-/// The arguments do not say where the keys are; the handler will refuse them with a better word.
+/// The keys cannot be located in the arguments. The handler will report a more specific error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unclear;
 
-/// The syntax of a command whose options say which keys it has, or what it does with them.
+/// Custom parsing for a command whose options determine its keys or their access flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyParser {
     /// Some options read the old value.
@@ -31,11 +31,11 @@ pub enum KeyParser {
     Bitfield,
     /// STORE names a target.
     Sort,
-    /// The first argument; what BY and GET read is not known before.
+    /// Only the first argument; keys read through BY and GET are not known in advance.
     SortReadOnly,
-    /// One key, or all behind KEYS.
+    /// One key, or every argument after KEYS.
     Migrate,
-    /// The first half of what follows STREAMS.
+    /// The first half of the arguments after STREAMS.
     Streams,
     /// STORE and STOREDIST name a target.
     Georadius,
@@ -57,12 +57,12 @@ impl KeyParser {
     }
 }
 
-/// Whether requests of this command can name keys (channels do not count).
+/// Returns whether the command takes keys. Channels do not count.
 pub fn has_keys<H>(command: &Command<H>) -> bool {
     command.keys.iter().any(is_key)
 }
 
-/// What the command does with its first argument, if that is the only key of every request.
+/// Returns the key's flags if the first argument is always the only key and its flags are fixed.
 pub fn only_first<H>(command: &Command<H>) -> Option<KeyFlags> {
     match command.keys {
         [
@@ -76,7 +76,7 @@ pub fn only_first<H>(command: &Command<H>) -> Option<KeyFlags> {
     }
 }
 
-/// Shows `visit` each key of a request whose arity is right. On `Err` no key has been shown.
+/// Calls `visit` for each key. The arity must be valid. On `Err`, no key has been visited.
 #[inline]
 pub fn each<H>(
     command: &Command<H>,
@@ -98,7 +98,7 @@ pub fn each<H>(
     each_of_many(command, args, &mut visit)
 }
 
-/// Specs with these flags leave something to be read from the arguments.
+/// Specs with these flags need a [`KeyParser`].
 const NEEDS_READING: KeyFlags = KeyFlags::INCOMPLETE.union(KeyFlags::VARIABLE_FLAGS);
 
 const ACCESS: KeyFlags = KeyFlags::RO.union(KeyFlags::ACCESS);
@@ -118,7 +118,7 @@ fn each_of_many<H>(
     if let Some(parser) = command.key_parser {
         return parser.each(args, visit);
     }
-    // All specs must hold before the first key is shown.
+    // Validate all specs before visiting any key.
     let all_clear = command.keys.iter().filter(|spec| is_key(spec)).all(|spec| {
         let is_clear = stretch(spec, args).is_some() || names_none(spec, args);
         is_clear && !spec.flags.intersects(NEEDS_READING)
@@ -134,8 +134,8 @@ fn each_of_many<H>(
     Ok(())
 }
 
-/// Whether the keys of a spec are the rest of the request, and there is no rest: PFMERGE without sources. Its target is a key all
-/// the same.
+/// Returns whether the spec is a trailing range that is empty, as in PFMERGE without sources. The other specs still
+/// apply.
 fn names_none(spec: &KeySpec, args: Args<'_>) -> bool {
     match (spec.begin, spec.find) {
         (Begin::Index(first), Find::Range { last: -1, .. }) => {
@@ -145,8 +145,8 @@ fn names_none(spec: &KeySpec, args: Args<'_>) -> bool {
     }
 }
 
-/// Where a spec does not fit because the number of keys is none, Redis reads it once more as C's `atoi` does: blanks before
-/// it and what follows the digits do not matter. The key that is written comes last then, and no key has flags.
+/// Fallback for an invalid key count. Redis reparses it with `atoi`, ignoring leading whitespace and trailing garbage.
+/// It then reports the destination key last and all keys without flags.
 fn by_loose_count<H>(
     command: &Command<H>,
     args: Args<'_>,
@@ -191,7 +191,7 @@ fn loose_count(text: &[u8]) -> Option<usize> {
     digits.parse().ok()
 }
 
-/// A script may have no keys at all; whoever must have some and does not say where is unclear.
+/// Succeeds only if keys are optional, as they are for scripts.
 fn none_or_unclear<H>(command: &Command<H>) -> Result<(), Unclear> {
     if command.flags.contains(Flags::NO_MANDATORY_KEYS) {
         Ok(())
@@ -204,7 +204,7 @@ fn key(at: usize, flags: KeyFlags) -> Key {
     Key { at, flags }
 }
 
-/// Keys at `first`, `first + step`, ... up to `last`; all are arguments of the request.
+/// Keys at `first`, `first + step`, ... up to `last`. All indexes are in bounds.
 struct Stretch {
     first: usize,
     last: usize,
@@ -223,7 +223,7 @@ impl Stretch {
     }
 }
 
-/// Where the keys of one spec stand; none if the request does not fit it.
+/// Applies a spec to a request. Returns `None` if the request does not match it.
 #[inline]
 fn stretch(spec: &KeySpec, args: Args<'_>) -> Option<Stretch> {
     let begin = match spec.begin {
@@ -269,7 +269,7 @@ fn index(position: i32, args: Args<'_>) -> Option<usize> {
     }
 }
 
-/// One past the keyword: forwards from `from`, or backwards from the end if it is negative.
+/// Returns the index after the keyword, searching forwards from `from`, or backwards if it is negative.
 fn keyword(word: &str, from: i32, args: Args<'_>) -> Option<usize> {
     let at = match usize::try_from(from) {
         Ok(from) => (from..args.len()).find(|i| args.is(*i, word)),
@@ -281,7 +281,7 @@ fn keyword(word: &str, from: i32, args: Args<'_>) -> Option<usize> {
     at.map(|at| at + 1)
 }
 
-/// SET shows the old value only with GET, and reads it only for that or to compare it.
+/// SET returns the old value only with GET, and reads it only with GET or a comparison option.
 fn set_flags(args: Args<'_>) -> KeyFlags {
     match (3..args.len()).any(|i| args.is(i, "get")) {
         true => CHANGE,
@@ -297,13 +297,13 @@ fn delex_flags(args: Args<'_>) -> KeyFlags {
     }
 }
 
-/// Whether an argument from `start` on is a word that compares the old value.
+/// Returns whether any argument from `start` onwards is a comparison option.
 fn compares(args: Args<'_>, start: usize) -> bool {
     let words = ["ifeq", "ifne", "ifdeq", "ifdne"];
     (start..args.len()).any(|i| words.iter().any(|word| args.is(i, word)))
 }
 
-/// BITFIELD with nothing but GET changes nothing.
+/// BITFIELD is read-only if all its operations are GET.
 fn bitfield_flags(args: Args<'_>) -> KeyFlags {
     let mut i = 2;
     while i < args.len() {
@@ -319,7 +319,7 @@ fn bitfield_flags(args: Args<'_>) -> KeyFlags {
     ACCESS
 }
 
-/// The key that is sorted, and the last STORE wins. What BY and GET read is not known before.
+/// Visits the source key and the last STORE target. Keys read through BY and GET are not known in advance.
 fn sort(args: Args<'_>, visit: &mut impl FnMut(Key)) {
     visit(key(1, ACCESS));
     let mut store = None;
@@ -362,7 +362,8 @@ fn migrate(args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), Unclear> {
     Ok(())
 }
 
-/// The first half of what stands behind STREAMS, which may also be the name of a group or a consumer.
+/// Visits the first half of the arguments after STREAMS. Options are parsed because a group or consumer may be named
+/// STREAMS.
 fn xread(args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), Unclear> {
     let with_value = ["block", "claim", "count", "maxcount", "maxsize"];
     let mut i = 1;
@@ -383,7 +384,7 @@ fn xread(args: Args<'_>, visit: &mut impl FnMut(Key)) -> Result<(), Unclear> {
     Ok(())
 }
 
-/// The key that is asked, and the one of the last STORE or STOREDIST, which wins.
+/// Visits the source key and the last STORE or STOREDIST target.
 fn georadius(args: Args<'_>, visit: &mut impl FnMut(Key)) {
     visit(key(1, ACCESS));
     let (mut target, mut i) = (None, 5);

@@ -1,17 +1,16 @@
-//! What commands and parameters are: the words in which they are described, and how requests and files are read by them.
+//! Command and parameter metadata, and the request and config parsing that is driven by it.
 //!
 //! ```text
-//!   command.rs   the vocabulary of a table entry: flags, key specs, categories
-//!   args.rs      the arguments of a request          keys.rs     which of them are keys
-//!   index.rs     commands by name and by number      databases.rs which databases a request is about
-//!   channels.rs  the kinds of subscription           conditions.rs the conditions of EXEC
-//!   docs.rs      the synopsis language, COMMAND DOCS  renames.rs  `rename-command`
-//!   fault.rs     what a command may be refused with   events.rs   classes of keyspace events
-//!   params/      every parameter: values, files, layers
+//!   command.rs   table entry types: flags, key specs, ACL categories
+//!   args.rs      request arguments                keys.rs        key extraction
+//!   index.rs     command lookup by name and ID    databases.rs   databases that a request accesses
+//!   channels.rs  subscription kinds               conditions.rs  EXEC conditions
+//!   docs.rs      synopses, COMMAND DOCS           renames.rs     `rename-command`
+//!   error.rs     error replies                    events.rs      keyspace event classes
+//!   params/      parameters: types, config files, precedence
 //! ```
 //!
-//! Architecture invariant: there is no state here and no handler; the table of commands is the engine's, which knows how to
-//! run them.
+//! Architecture invariant: this crate has no state and no handlers; the command table belongs to the engine.
 
 mod args;
 pub mod channels;
@@ -37,12 +36,12 @@ pub use renames::{CommandNames, Renames};
 
 /// The version of Almandine.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The version of Redis whose clients we serve: tools choose features by it.
+/// The Redis version reported to clients, which use it for feature detection.
 pub const REDIS_VERSION: &str = "7.4.0";
 
 #[cfg(test)]
 mod testing {
-    /// A table of few commands.
+    /// Looks up a name in a minimal command table.
     pub(crate) fn named(name: &[u8]) -> Option<&'static str> {
         let mut names = ["config", "flushall", "get", "keys", "set"].into_iter();
         names.find(|known| known.as_bytes() == name)

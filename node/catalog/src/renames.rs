@@ -1,18 +1,18 @@
-//! `rename-command`: other names for commands, or none.
+//! `rename-command`: renames or disables commands.
 
-/// Finds the command of the table that has this name in lower case.
+/// Looks up a lowercase name in the command table.
 pub type CommandNames = fn(&[u8]) -> Option<&'static str>;
 
-/// See the module.
+/// The accumulated `rename-command` directives.
 #[derive(Debug, Clone)]
 pub struct Renames {
     commands: CommandNames,
-    /// By command; a name is in lower case, and empty = clients have no name for the command.
+    /// Pairs of original and lowercase new name. An empty new name disables the command.
     given: Vec<(&'static str, Vec<u8>)>,
 }
 
 impl Renames {
-    /// Every command is called as the table calls it.
+    /// Creates an empty set of renames.
     pub fn of(commands: CommandNames) -> Self {
         Renames {
             commands,
@@ -20,11 +20,11 @@ impl Renames {
         }
     }
 
-    /// The command that clients call `name` is called `new` from now on; `new` empty = it is unknown to them.
+    /// Renames the command currently called `name` to `new`, or disables it if `new` is empty.
     ///
     /// # Errors
-    /// In Redis's words. Unlike there a name of the table is never given to another command: files and replicas know commands
-    /// by these names.
+    /// Fails if `name` is unknown or `new` is taken. Unlike in Redis, an original name can never be reused for another
+    /// command, because the AOF and replication stream use original names.
     pub fn add(&mut self, name: &[u8], new: &[u8]) -> Result<(), String> {
         let (name, new) = (name.to_ascii_lowercase(), new.to_ascii_lowercase());
         let renamed = self.given.iter().find(|(_, known)| *known == name);
@@ -49,7 +49,7 @@ impl Renames {
         Ok(())
     }
 
-    /// What clients call `command` if not by its own name.
+    /// Returns the new name of `command`, if it was renamed.
     pub fn name_of(&self, command: &str) -> Option<&[u8]> {
         let renamed = self.given.iter().find(|(known, _)| *known == command);
         renamed.map(|(_, new)| new.as_slice())

@@ -1,4 +1,4 @@
-//! `redis.call` and the other functions of the table `redis`, which is called `server` too.
+//! The `redis` table (alias `server`): `redis.call` and related functions.
 
 use std::ffi::c_int;
 
@@ -12,7 +12,7 @@ use crate::vm::interrupt::killed;
 use crate::vm::raw::{Function, State};
 use crate::vm::{raw, to_lua};
 
-/// What all scripts and functions have.
+/// Available to both scripts and functions.
 const FUNCTIONS: [(&[u8], Function); 9] = [
     (b"call", call),
     (b"pcall", pcall),
@@ -25,7 +25,7 @@ const FUNCTIONS: [(&[u8], Function); 9] = [
     (b"acl_check_cmd", acl_check_cmd),
 ];
 
-/// What only scripts have, which are older.
+/// Legacy functions available only to EVAL scripts.
 const FUNCTIONS_OF_SCRIPTS: [(&[u8], Function); 3] = [
     (b"replicate_commands", replicate_commands),
     (b"breakpoint", breakpoint),
@@ -39,7 +39,7 @@ const LOG_LEVELS: [(&[u8], LogLevel); 4] = [
     (b"LOG_WARNING", LogLevel::Warning),
 ];
 
-/// Bits of `set_repl`: who gets what a script writes.
+/// Propagation flags for `redis.set_repl`.
 const COPIES: [(&[u8], u8); 5] = [
     (b"REPL_NONE", 0),
     (b"REPL_AOF", 1),
@@ -48,10 +48,10 @@ const COPIES: [(&[u8], u8); 5] = [
     (b"REPL_ALL", 3),
 ];
 
-/// Fills the table on top of the stack.
+/// Populates the `redis` table on top of the stack.
 ///
 /// # Safety
-/// The exchange outlives the machine.
+/// The exchange must outlive the VM.
 pub(crate) unsafe fn fill(state: State, exchange: *mut Exchange, dialect: Dialect, names: Names) {
     // SAFETY: each function gets the exchange that it reads as its first upvalue.
     unsafe {
@@ -69,7 +69,7 @@ pub(crate) unsafe fn fill(state: State, exchange: *mut Exchange, dialect: Dialec
     }
 }
 
-/// Fills the table on top of the stack with what a library has while it is loaded.
+/// Populates the table on top of the stack with the API available during FUNCTION LOAD.
 ///
 /// # Safety
 /// As for [`fill`].
@@ -88,7 +88,7 @@ pub(crate) unsafe fn fill_for_loading(state: State, exchange: *mut Exchange, nam
 }
 
 unsafe fn fill_constants(state: State, names: Names) {
-    // SAFETY: numbers and strings go into the table on top.
+    // SAFETY: the target table is on top of the stack.
     unsafe {
         for (name, level) in LOG_LEVELS {
             set_number(state, name, f64::from(level as u8));
@@ -109,14 +109,14 @@ unsafe fn fill_constants(state: State, names: Names) {
     }
 }
 
-/// Three bytes of one number: 7.4.0 is 0x070400.
+/// Packs a version with one byte per component: 7.4.0 is 0x070400.
 fn version_number(version: &str) -> f64 {
     let parts = version.split('.').map(|part| part.parse().unwrap_or(0));
     parts.fold(0.0, |number, part: u8| number * 256.0 + f64::from(part))
 }
 
 unsafe fn set_number(state: State, name: &[u8], n: f64) {
-    // SAFETY: a number goes into the table on top.
+    // SAFETY: the target table is on top of the stack.
     unsafe {
         ffi::lua_pushnumber(state, n);
         raw::set(state, -2, name);
@@ -124,7 +124,7 @@ unsafe fn set_number(state: State, name: &[u8], n: f64) {
 }
 
 unsafe extern "C-unwind" fn call(state: State) -> c_int {
-    // SAFETY: an error lies on top when it is raised.
+    // SAFETY: on failure, `run_command` leaves the error on top of the stack.
     unsafe {
         if !run_command(state) {
             ffi::lua_error(state);
@@ -134,16 +134,16 @@ unsafe extern "C-unwind" fn call(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn pcall(state: State) -> c_int {
-    // SAFETY: whatever came lies on top.
+    // SAFETY: `run_command` always pushes one value.
     unsafe {
         run_command(state);
         1
     }
 }
 
-/// Has the server run a command and pushes its reply; false if that is an error.
+/// Yields to the server to run a command, then pushes its reply. Returns false for an error reply.
 unsafe fn run_command(state: State) -> bool {
-    // SAFETY: the reference to the exchange ends before the script stops, and a new one begins behind.
+    // SAFETY: no reference to the exchange is held across the yield.
     unsafe {
         if let Err(reason) = take_request(state) {
             push_error(state, reason.as_bytes(), true);
@@ -232,7 +232,7 @@ unsafe extern "C-unwind" fn acl_check_cmd(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn log(state: State) -> c_int {
-    // SAFETY: texts are copied while they are on the stack; the reference ends before the script stops.
+    // SAFETY: strings stay on the stack while they are copied, and the exchange reference is not used after the yield.
     unsafe {
         let count = ffi::lua_gettop(state);
         if count < 2 {
@@ -306,7 +306,7 @@ unsafe extern "C-unwind" fn set_repl(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn error_reply(state: State) -> c_int {
-    // SAFETY: the text is copied before the machine's buffer is read again.
+    // SAFETY: the text is copied into the VM's buffer, so nothing needs dropping.
     unsafe {
         let text = raw::string(state, 1).filter(|_| ffi::lua_gettop(state) == 1);
         let Some(text) = text else {
@@ -325,7 +325,7 @@ unsafe extern "C-unwind" fn error_reply(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn status_reply(state: State) -> c_int {
-    // SAFETY: a table with one string is made.
+    // SAFETY: only pushes a new table with one string field.
     unsafe {
         if ffi::lua_gettop(state) != 1 || ffi::lua_type(state, 1) != ffi::LUA_TSTRING {
             push_error(state, b"wrong number or type of arguments", false);
@@ -339,7 +339,7 @@ unsafe extern "C-unwind" fn status_reply(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn sha1hex(state: State) -> c_int {
-    // SAFETY: the digits stand in an array.
+    // SAFETY: the digest is in a stack array, so nothing needs dropping.
     unsafe {
         if ffi::lua_gettop(state) != 1 {
             raise(state, "wrong number of arguments");
@@ -365,21 +365,21 @@ fn hex(bytes: &[u8; 20], digits: &mut [u8; 40]) {
     }
 }
 
-/// Effects are what is copied, always: the answer says so.
+/// Returns true, because effects replication is always enabled.
 unsafe extern "C-unwind" fn replicate_commands(state: State) -> c_int {
     // SAFETY: one value is pushed.
     unsafe { ffi::lua_pushboolean(state, 1) };
     1
 }
 
-/// There is no debugger that could stop here.
+/// Returns false, because there is no Lua debugger.
 unsafe extern "C-unwind" fn breakpoint(state: State) -> c_int {
     // SAFETY: one value is pushed.
     unsafe { ffi::lua_pushboolean(state, 0) };
     1
 }
 
-/// Speaks to a debugger only.
+/// Does nothing, because there is no Lua debugger.
 unsafe extern "C-unwind" fn debug(_: State) -> c_int {
     0
 }

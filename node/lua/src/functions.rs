@@ -1,4 +1,4 @@
-//! `redis.register_function`: what a library declares while it is loaded.
+//! `redis.register_function`, which libraries call during FUNCTION LOAD.
 
 use std::ffi::c_int;
 
@@ -10,12 +10,12 @@ use crate::vm::heap::Heap;
 use crate::vm::raw;
 use crate::vm::raw::State;
 
-/// Names of libraries and functions are of letters, digits and underscores.
+/// The error for an invalid library or function name.
 const BAD_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
 
 /// `register_function(name, callback)` or `register_function{function_name = .., callback = .., flags = .., description = ..}`
 pub(crate) unsafe extern "C-unwind" fn register(state: State) -> c_int {
-    // SAFETY: what must be dropped is made in `declare`, which raises nothing.
+    // SAFETY: values that need dropping exist only in `declare`, which never raises.
     unsafe {
         let count = ffi::lua_gettop(state);
         if !(1..=2).contains(&count) {
@@ -39,7 +39,7 @@ pub(crate) unsafe extern "C-unwind" fn register(state: State) -> c_int {
             );
         }
         ffi::lua_settop(state, 4);
-        // Numbers become their text.
+        // Coerce numbers to strings.
         raw::check_string(state, 1);
         if ffi::lua_type(state, 4) != ffi::LUA_TNIL {
             raw::check_string(state, 4);
@@ -54,9 +54,9 @@ pub(crate) unsafe extern "C-unwind" fn register(state: State) -> c_int {
     }
 }
 
-/// Puts the fields of the one argument where the others expect them: name, callback, flags, description.
+/// Converts the named-argument table to positional arguments: name, callback, flags, description.
 unsafe fn spread_fields(state: State) {
-    // SAFETY: the table stays at 1 until its fields lie above it; static texts are raised.
+    // SAFETY: the table stays at index 1 until its fields are copied, and all error messages are static.
     unsafe {
         if ffi::lua_type(state, 1) != ffi::LUA_TTABLE {
             raise(
@@ -161,7 +161,7 @@ unsafe fn declare(state: State, handle: c_int) -> Result<(), &'static str> {
     }
 }
 
-/// Flags of functions and of scripts.
+/// Flags accepted by functions and scripts.
 pub const FLAGS: [&[u8]; 5] = [
     b"no-writes",
     b"allow-oom",
@@ -170,7 +170,7 @@ pub const FLAGS: [&[u8]; 5] = [
     b"allow-cross-slot-keys",
 ];
 
-/// Whether libraries and functions may be called so.
+/// Returns whether `name` is a valid library or function name.
 pub fn is_name(name: &[u8]) -> bool {
     let is_fitting = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     !name.is_empty() && name.iter().all(is_fitting)

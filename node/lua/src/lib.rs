@@ -1,18 +1,18 @@
-//! Lua 5.1 for scripts and functions: the sandbox, the libraries of Redis, and the way of values between RESP and Lua.
+//! Lua 5.1 for scripts and functions: the sandbox, Redis's libraries and conversion between RESP and Lua values.
 //!
 //! ```text
-//!   machine.rs     runs one script at a time on a stack of its own; stops where the script asks for something
-//!      ├── sandbox.rs    which globals there are, and that nobody changes them
-//!      ├── api.rs        redis.call and its kin
+//!   runtime.rs     runs one script at a time in a coroutine, which yields when it needs the server
+//!      ├── sandbox.rs    read-only globals
+//!      ├── api.rs        redis.call and related functions
 //!      ├── functions.rs  redis.register_function
-//!      ├── library/      cjson, cmsgpack, struct, bit, math.random, and guards around Lua's own
-//!      └── vm/           the C API, what both sides hand each other, values between Lua and RESP
+//!      ├── library/      cjson, cmsgpack, struct, bit, math.random and restricted standard functions
+//!      └── vm/           C API wrappers, shared state, value conversion
 //! ```
 //!
 //! Lua itself is compiled from `vendor/`, whose README lists the patches.
 //!
-//! Architecture invariant: this crate knows no command and no key. Whatever a script wants of the server is a [`Step`], so the
-//! caller runs commands with nothing lent to Lua, and may let a script rest for as long as it likes.
+//! Architecture invariant: this crate knows nothing of commands or keys. Every request from a script is a [`Step`], so
+//! Lua borrows no server state, and the caller may keep a script suspended indefinitely.
 #![expect(
     unsafe_code,
     reason = "functions of the C API raise errors by the script's position and cost nothing on the way"

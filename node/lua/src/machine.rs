@@ -1,7 +1,7 @@
-//! A machine runs one script at a time, on a stack of its own.
+//! The Lua VM, which runs one script at a time in a coroutine with a separate stack.
 //!
-//! A script that wants something of the server is left where it is ([`Machine::resume`] comes back with a [`Step`]), and goes on
-//! when the answer lies ready. So the server lends it nothing, and may do other things for as long as the script rests.
+//! When a script needs the server, it is suspended and [`LuaVm::resume`] returns a [`Step`]. The script borrows nothing
+//! from the server, which may do other work before resuming it.
 
 use std::ffi::c_int;
 use std::mem::ManuallyDrop;
@@ -23,57 +23,57 @@ use crate::vm::interrupt::watch;
 use crate::vm::raw::{Function, State};
 use crate::vm::{errors, from_lua, raw};
 
-/// The stack of a machine, bytes: address space, of which the system gives what is touched.
+/// Coroutine stack size in bytes. Only touched pages use physical memory.
 const STACK: usize = 16 << 20;
-/// How many instructions a script runs between two looks at the clock. Few: one that joins long strings takes as long as a
-/// million others.
+/// Lua instructions between deadline checks. Kept low because a single concatenation of long strings can cost as much
+/// as a million other instructions.
 const INSTRUCTIONS: c_int = 1_000;
-/// How long a library may take to declare its functions.
+/// Time allowed for a library to register its functions.
 const LOADING_MAX: Duration = Duration::from_millis(500);
-/// Buffers that have grown beyond this are given back, bytes.
+/// Buffer capacity retained between uses, in bytes.
 const KEPT: usize = 1 << 20;
 
-/// Why something could not be compiled or loaded, for the client.
+/// A failure to compile a script or load a library, with the message for the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
-    /// It is no Lua.
+    /// The source does not parse.
     Syntax(Vec<u8>),
-    /// It is, and has raised an error.
+    /// The library raised an error while loading.
     Run(Vec<u8>),
 }
 
-/// What is to be run, and for whom.
+/// Describes a script or function call.
 #[derive(Debug, Clone, Copy)]
 pub struct Invocation<'a> {
-    /// What.
+    /// The compiled code.
     pub chunk: Chunk,
-    /// How errors call it: its SHA1, or the name of the function.
+    /// The SHA1 or function name, for error messages.
     pub name: &'a [u8],
-    /// How many of the arguments are keys; they come first.
+    /// Number of leading arguments that are keys.
     pub keys: usize,
-    /// The client's version of RESP.
+    /// The client's RESP version.
     pub version: Version,
 }
 
-/// See the module.
+/// A sandboxed, suspendable Lua interpreter.
 pub struct Machine {
     exchange: *mut Exchange,
     coroutine: ManuallyDrop<Coroutine<(), Step, ()>>,
-    /// Whether a script has begun and not ended.
+    /// Whether a script has started and not yet finished.
     is_running: bool,
 }
 
 impl Machine {
-    /// A machine with nothing in it. `memory_max` bounds, in bytes, what its scripts hold, and separately each request, log
-    /// line and result that they produce.
+    /// Creates an empty VM. `memory_max` limits, in bytes, the Lua heap and separately each request, log line and
+    /// result.
     ///
     /// # Errors
-    /// There is no memory for it.
+    /// Fails if there is not enough memory.
     pub fn new(dialect: Dialect, names: Names, memory_max: u32) -> Result<Self, String> {
         let stack = DefaultStack::new(STACK).map_err(|error| error.to_string())?;
         let exchange = Box::into_raw(Box::new(Exchange::new(dialect)));
         let coroutine = Coroutine::with_stack(stack, move |yielder, ()| {
-            // SAFETY: `exchange` is freed after this has ended, or never.
+            // SAFETY: `exchange` is not freed before the coroutine finishes.
             unsafe { serve(exchange, yielder, names, memory_max) }
         });
         let mut machine = Machine {
@@ -89,11 +89,11 @@ impl Machine {
     }
 
     fn exchange(&mut self) -> &mut Exchange {
-        // SAFETY: the other side rests while this one runs.
+        // SAFETY: the coroutine is suspended while the caller runs.
         unsafe { &mut *self.exchange }
     }
 
-    /// Whether it has lacked memory where it cannot do without: it runs nothing any more.
+    /// Returns whether an unrecoverable out-of-memory error has made the VM unusable.
     pub fn is_dead(&self) -> bool {
         self.coroutine.done()
     }
@@ -101,7 +101,7 @@ impl Machine {
     /// Compiles a script.
     ///
     /// # Errors
-    /// The parser's, without `ERR`.
+    /// Returns the parser's message, without `ERR`.
     pub fn compile(&mut self, source: &[u8]) -> Result<Chunk, Failure> {
         self.take_text(source);
         self.order(Order::Compile);
@@ -112,10 +112,10 @@ impl Machine {
         }
     }
 
-    /// Runs a library so that it declares its functions.
+    /// Runs a library and returns the functions that it registers.
     ///
     /// # Errors
-    /// The parser's or the library's own. Nothing is left of the library then.
+    /// Returns the syntax or runtime error, after releasing any functions already registered.
     pub fn load(&mut self, source: &[u8]) -> Result<Vec<Declared>, Failure> {
         self.take_text(source);
         self.exchange().declared = Some(Vec::new());
@@ -138,7 +138,7 @@ impl Machine {
         })
     }
 
-    /// Forgets what was compiled.
+    /// Releases a compiled chunk.
     pub fn release(&mut self, chunk: Chunk) {
         self.order(Order::Release(chunk.0));
     }
@@ -149,19 +149,20 @@ impl Machine {
         exchange.text.extend_from_slice(source);
     }
 
-    /// Has something done that asks for nothing.
+    /// Runs a task that needs nothing from the server to completion.
     fn order(&mut self, order: Order) {
         debug_assert!(!self.is_running, "a script runs");
         self.exchange().order = order;
         while self.step() != Step::Done {}
     }
 
-    /// Where the arguments of the next script go: keys, then the others. Whoever fills it clears it first.
+    /// Returns the argument buffer for the next script. The caller clears it, then pushes the keys followed by the
+    /// other arguments.
     pub fn arguments(&mut self) -> &mut Request {
         &mut self.exchange().request
     }
 
-    /// Begins a script with the arguments given before; [`Machine::resume`] runs it.
+    /// Prepares a script with the buffered arguments. [`LuaVm::resume`] runs it.
     pub fn begin(&mut self, invocation: Invocation<'_>) {
         debug_assert!(!self.is_running, "a script runs");
         self.is_running = true;
@@ -179,7 +180,7 @@ impl Machine {
         cjson::reset(exchange);
     }
 
-    /// Lets the script run until it wants something, has ended, or the time is up.
+    /// Runs the script until it needs the server, finishes or reaches `deadline`.
     pub fn resume(&mut self, until: Option<Instant>) -> Step {
         self.exchange().until = until;
         let step = self.step();
@@ -205,22 +206,22 @@ impl Machine {
         }
     }
 
-    /// Whether a script has begun and not ended.
+    /// Returns whether a script has started and not yet finished.
     pub fn is_running(&self) -> bool {
         self.is_running
     }
 
-    /// The script ends when it is resumed.
+    /// Makes the script abort when it is next resumed.
     pub fn kill(&mut self) {
         self.exchange().is_killed = true;
     }
 
-    /// What the script asks for.
+    /// Returns the command that the script wants to run or check.
     pub fn request(&mut self) -> &Request {
         &self.exchange().request
     }
 
-    /// An empty buffer for the answer, as RESP in [`Machine::script_version`].
+    /// Returns the cleared reply buffer, to be filled with RESP in [`LuaVm::script_version`].
     pub fn reply(&mut self) -> &mut Vec<u8> {
         let reply = &mut self.exchange().reply;
         reply.clear();
@@ -228,7 +229,7 @@ impl Machine {
         reply
     }
 
-    /// Request and buffer at once.
+    /// Returns the pending command and the cleared reply buffer.
     pub fn request_and_reply(&mut self) -> (&Request, &mut Vec<u8>) {
         let exchange = self.exchange();
         exchange.reply.clear();
@@ -236,26 +237,26 @@ impl Machine {
         (&exchange.request, &mut exchange.reply)
     }
 
-    /// What the script wants replies to be in.
+    /// Returns the RESP version selected by `redis.setresp`.
     pub fn script_version(&mut self) -> Version {
         self.exchange().script_version
     }
 
-    /// Who gets what the script writes from here on: the append-only file, and replicas.
+    /// Returns whether writes currently propagate to the AOF and to replicas, as set by `redis.set_repl`.
     pub fn copies(&mut self) -> (bool, bool) {
         let copies = self.exchange().copies;
         (copies & 1 != 0, copies & 2 != 0)
     }
 
-    /// What is to be logged.
+    /// Returns the message for [`Step::Log`].
     pub fn text(&mut self) -> &[u8] {
         &self.exchange().text
     }
 
-    /// What the client gets of a script that has ended.
+    /// Returns the RESP reply of the finished script.
     ///
     /// # Errors
-    /// The error's text, its code first, if the script has failed.
+    /// Returns the error message, starting with its code, if the script failed.
     pub fn result(&mut self) -> Result<&[u8], &[u8]> {
         let exchange = self.exchange();
         match exchange.has_failed {
@@ -280,14 +281,14 @@ impl Machine {
         exchange.request.spans.shrink_to(KEPT / size_of::<Span>());
     }
 
-    /// Bytes that Lua held when the last script ended.
+    /// Returns the Lua heap size in bytes as of the last completed task.
     pub fn memory(&mut self) -> usize {
         self.exchange().memory
     }
 }
 
 impl Drop for Machine {
-    /// Lua's memory is given back by Lua itself, so a script that rests is ended first.
+    /// Aborts any suspended script first, so that the coroutine can close the Lua state.
     fn drop(&mut self) {
         if self.is_running {
             self.kill();
@@ -297,7 +298,7 @@ impl Drop for Machine {
             self.exchange().order = Order::End;
             self.step();
         }
-        // SAFETY: the coroutine has ended, so nobody else has the exchange; both are dropped once.
+        // SAFETY: the coroutine has finished, so the exchange has no other user; both are dropped once.
         unsafe {
             ManuallyDrop::drop(&mut self.coroutine);
             drop(Box::from_raw(self.exchange));
@@ -305,10 +306,10 @@ impl Drop for Machine {
     }
 }
 
-/// The machine's own side: one order after the other.
+/// The coroutine body, which runs tasks until the VM is closed.
 ///
 /// # Safety
-/// The exchange stays where it is until this has ended.
+/// `exchange` must stay valid until this returns.
 unsafe fn serve(
     exchange: *mut Exchange,
     yielder: &Yielder<(), Step>,
@@ -324,15 +325,15 @@ unsafe fn serve(
         if state.is_null() {
             return;
         }
-        // An error here is a lack of memory: the machine is dead, and its owner makes another.
+        // An error here means out of memory. The VM is then dead, and its owner replaces it.
         ffi::lua_cpcall(state, serve_protected, (&raw mut setup).cast());
         ffi::lua_close(state);
     }
 }
 
-/// The part of [`serve`] that may raise Lua errors. Its argument points to the exchange and the names.
+/// The part of [`serve`] that may raise Lua errors. Its argument points to the exchange and the server info.
 unsafe extern "C-unwind" fn serve_protected(state: State) -> c_int {
-    // SAFETY: `serve` passes that pointer; what is called here keeps to the rules of `raw.rs`.
+    // SAFETY: `serve` passes that pointer, and the callees follow the rules in `raw.rs`.
     unsafe {
         let (exchange, names) = *ffi::lua_touserdata(state, 1).cast::<(*mut Exchange, Names)>();
         set_up(state, exchange, names);
@@ -354,7 +355,7 @@ const LIBRARIES: [Function; 5] = [
     ffi::luaopen_os,
 ];
 
-/// Where things lie in the frame of [`serve`].
+/// Lua stack indexes of the error handler and the task dispatcher.
 const HANDLER: c_int = 1;
 const WORKER: c_int = 2;
 
@@ -376,12 +377,12 @@ unsafe fn set_up(state: State, exchange: *mut Exchange, names: Names) {
         ffi::lua_pushvalue(state, HANDLER);
         ffi::lua_pushcclosure(state, work, 4);
         ffi::lua_sethook(state, Some(watch), ffi::LUA_MASKCOUNT, INSTRUCTIONS);
-        // The first stop tells that the machine stands.
+        // Start with a no-op task, whose completion signals that the VM is ready.
         (*exchange).order = Order::Release(ffi::LUA_NOREF);
     }
 }
 
-/// Does what the server has ordered, and notes how it went.
+/// Runs the current task in protected mode and records any error.
 unsafe fn carry_out(state: State, exchange: *mut Exchange) {
     // SAFETY: no reference to the exchange is held while Lua runs.
     unsafe {
@@ -399,19 +400,19 @@ unsafe fn carry_out(state: State, exchange: *mut Exchange) {
             ffi::lua_settop(state, WORKER);
         }
         if (*exchange).is_killed {
-            // The hook of a killed script has looked at every line.
+            // Killing the script switched to a line hook; restore the count hook.
             ffi::lua_sethook(state, Some(watch), ffi::LUA_MASKCOUNT, INSTRUCTIONS);
         }
     }
 }
 
-/// The upvalues of [`work`] behind the exchange.
+/// Upvalues of [`dispatch_task`] after the exchange.
 const GLOBALS: c_int = ffi::lua_upvalueindex(2);
 const LOADING_GLOBALS: c_int = ffi::lua_upvalueindex(3);
 const INNER_HANDLER: c_int = ffi::lua_upvalueindex(4);
 
 unsafe extern "C-unwind" fn work(state: State) -> c_int {
-    // SAFETY: each branch lets go of the exchange before scripts run.
+    // SAFETY: no branch holds a reference to the exchange while a script runs.
     unsafe {
         let exchange: *mut Exchange = Exchange::of(state);
         match (*exchange).order {
@@ -453,7 +454,7 @@ unsafe fn run(state: State, exchange: *mut Exchange, handle: c_int, keys: usize)
 }
 
 unsafe fn push_arguments(state: State, exchange: *mut Exchange, from: usize, to: usize) {
-    // SAFETY: the table lies below each argument.
+    // SAFETY: the table is directly below each pushed argument.
     unsafe {
         ffi::lua_createtable(state, (to - from) as c_int, 0);
         for i in from..to {
@@ -464,16 +465,16 @@ unsafe fn push_arguments(state: State, exchange: *mut Exchange, from: usize, to:
     }
 }
 
-/// Pushes what the text is; false if it is no Lua, and the reason stands in the text.
+/// Compiles `exchange.text` and pushes the function. On failure, stores the error in `exchange.text` and returns false.
 unsafe fn compile(state: State, exchange: *mut Exchange) -> bool {
-    // SAFETY: the parser wants a name that stays; this one is static.
+    // SAFETY: the chunk name is static, so it outlives the parser.
     unsafe {
         let name = match (*exchange).dialect {
             Dialect::Scripts => c"@user_script",
             Dialect::Functions => c"@user_function",
         };
         let exchange = &mut *exchange;
-        // Compiled Lua could do anything to the process. Behind a blank it is text, which the parser refuses.
+        // Bytecode can escape the sandbox. A leading space makes Lua treat it as source, which fails to parse.
         if exchange.text.first() == Some(&COMPILED) {
             exchange.text.insert(0, b' ');
         }
@@ -491,7 +492,7 @@ unsafe fn compile(state: State, exchange: *mut Exchange) -> bool {
 }
 
 unsafe fn load(state: State, exchange: *mut Exchange) {
-    // SAFETY: the globals are put back however the library ends.
+    // SAFETY: the globals are restored whether or not the library fails.
     unsafe {
         (*exchange).handle = 0;
         ffi::lua_pushvalue(state, INNER_HANDLER);
@@ -504,7 +505,7 @@ unsafe fn load(state: State, exchange: *mut Exchange) {
         sandbox::exchange_globals(state);
         ffi::lua_insert(state, -2);
         let status = ffi::lua_pcall(state, 0, 0, handler);
-        // The globals of before, and the error if there is one.
+        // The stack holds the previous globals, and above them the error, if any.
         if status == ffi::LUA_OK {
             sandbox::exchange_globals(state);
             return;

@@ -1,9 +1,8 @@
-//! The globals that scripts see, which nobody can change.
+//! The read-only global environment of scripts.
 //!
-//! Lua 5.1 has no tables that are read-only. So what scripts get is an empty table in front of each real one: reads go through
-//! it (`__index`), writes are refused (`__newindex`), and the functions that would go past metatables (`rawset`, `next`,
-//! `table.insert` ...) know it by a mark that no script can make. A script's own tables cost nothing of this but one look at
-//! a metatable that they do not have.
+//! Lua 5.1 has no read-only tables, so scripts get an empty proxy for each shared table. `__index` forwards reads and
+//! `__newindex` rejects writes. Functions that bypass metatables (`rawset`, `next`, `table.insert`, ...) recognize a
+//! proxy by a marker that scripts cannot forge. For a script's own tables, the only overhead is one metatable check.
 
 use std::ffi::{c_int, c_void};
 
@@ -15,7 +14,7 @@ use crate::vm::raw;
 use crate::vm::raw::{Function, State, call_guarded};
 use crate::{api, library};
 
-/// What scripts get of Lua's own globals as it is.
+/// Standard globals that are copied into the sandbox.
 const GLOBALS: [&[u8]; 17] = [
     b"_VERSION",
     b"assert",
@@ -36,7 +35,7 @@ const GLOBALS: [&[u8]; 17] = [
     b"xpcall",
 ];
 
-/// Functions of Lua that change or read the table in their first argument without its metatable, and where they stand.
+/// `(library, name)` of the functions that write or read their table argument without consulting its metatable.
 const WRITING: [(&[u8], &[u8]); 6] = [
     (b"", b"rawset"),
     (b"", b"setmetatable"),
@@ -47,15 +46,15 @@ const WRITING: [(&[u8], &[u8]); 6] = [
 ];
 const READING: [(&[u8], &[u8]); 2] = [(b"", b"rawget"), (b"", b"next")];
 
-/// The address is the mark of a table in front of another; a byte of its own, so that no other static shares it.
+/// The address of this static marks proxy tables. Its distinct value keeps it from being merged with another static.
 static MARK: u8 = 2;
 
-/// Replaces the globals of `state` by those of the sandbox, and pushes the table that they really are.
+/// Installs the sandbox as the globals of `state`, and pushes the real table behind the proxy.
 ///
 /// # Safety
-/// Lua's base library and `string`, `table`, `math`, `os` are loaded; the exchange outlives the machine.
+/// The base, `string`, `table`, `math` and `os` libraries must be loaded, and the exchange must outlive the VM.
 pub(crate) unsafe fn build(state: State, exchange: *mut Exchange, dialect: Dialect, names: Names) {
-    // SAFETY: comments say what lies on the stack.
+    // SAFETY: the new globals table stays at index `globals` throughout.
     unsafe {
         ffi::lua_createtable(state, 0, 40);
         let globals = ffi::lua_gettop(state);
@@ -81,7 +80,7 @@ pub(crate) unsafe fn build(state: State, exchange: *mut Exchange, dialect: Diale
         protect_libraries(state, globals);
         protect_strings(state, globals);
         refuse_missing(state, globals);
-        // globals, their front
+        // Stack: globals, proxy.
         push_front(state, globals);
         ffi::lua_pushvalue(state, -1);
         raw::set(state, globals, b"_G");
@@ -89,12 +88,12 @@ pub(crate) unsafe fn build(state: State, exchange: *mut Exchange, dialect: Diale
     }
 }
 
-/// Pushes the globals that a library has while it is loaded: only the table `redis`, with what declares functions.
+/// Pushes the globals used during FUNCTION LOAD: only a reduced `redis` table with `register_function`.
 ///
 /// # Safety
-/// As for [`build`], after it.
+/// As for [`build`], which must have been called.
 pub(crate) unsafe fn push_loading_globals(state: State, exchange: *mut Exchange, names: Names) {
-    // SAFETY: what lies on the stack: globals, then `redis`, then its front.
+    // SAFETY: the stack holds the globals, then `redis`, then its proxy.
     unsafe {
         ffi::lua_createtable(state, 0, 2);
         let globals = ffi::lua_gettop(state);
@@ -110,27 +109,27 @@ pub(crate) unsafe fn push_loading_globals(state: State, exchange: *mut Exchange,
     }
 }
 
-/// Has scripts see these globals, which lie on top of the stack, and pushes those they saw before.
+/// Swaps the table behind the globals proxy with the one on top of the stack.
 ///
 /// # Safety
-/// The sandbox stands, and a table lies on top.
+/// The sandbox must be installed, and the top value must be a table.
 pub(crate) unsafe fn exchange_globals(state: State) {
-    // SAFETY: the metatable of the front has the real globals as `__index`.
+    // SAFETY: the proxy's metatable has the real globals as `__index`.
     unsafe {
         ffi::lua_getmetatable(state, ffi::LUA_GLOBALSINDEX);
         let metatable = ffi::lua_gettop(state);
         raw::get(state, metatable, b"__index");
         ffi::lua_insert(state, metatable - 1);
-        // before, new, metatable
+        // Stack: old globals, new globals, metatable.
         ffi::lua_pushvalue(state, metatable);
         raw::set(state, metatable + 1, b"__index");
         ffi::lua_pop(state, 2);
     }
 }
 
-/// Pushes an empty table in front of the one at `index`.
+/// Pushes a read-only proxy for the table at `index`.
 unsafe fn push_front(state: State, index: c_int) {
-    // SAFETY: front and metatable are made here.
+    // SAFETY: only modifies the two tables created here.
     unsafe {
         let real = raw::absolute(state, index);
         ffi::lua_createtable(state, 0, 0);
@@ -152,9 +151,9 @@ fn mark() -> *mut c_void {
     (&raw const MARK).cast_mut().cast()
 }
 
-/// Whether the value at `index` stands in front of another, which is pushed then.
+/// If the value at `index` is a proxy, pushes its real table and returns true.
 unsafe fn push_real(state: State, index: c_int) -> bool {
-    // SAFETY: what is pushed on the way is taken away again.
+    // SAFETY: all temporary values are popped.
     unsafe {
         if ffi::lua_getmetatable(state, index) == 0 {
             return false;
@@ -184,7 +183,7 @@ unsafe fn protect_libraries(state: State, globals: c_int) {
         b"struct",
         b"table",
     ];
-    // SAFETY: each library is a table of the globals.
+    // SAFETY: each library is a table in `globals`.
     unsafe {
         for name in LIBRARIES {
             raw::get(state, globals, name);
@@ -195,9 +194,9 @@ unsafe fn protect_libraries(state: State, globals: c_int) {
     }
 }
 
-/// The metatable of all strings can be looked at, and not changed.
+/// Makes the string metatable read-only.
 unsafe fn protect_strings(state: State, globals: c_int) {
-    // SAFETY: strings have had a metatable since the library `string` was loaded.
+    // SAFETY: loading the `string` library created the string metatable.
     unsafe {
         raw::push(state, b"");
         ffi::lua_getmetatable(state, -1);
@@ -210,9 +209,9 @@ unsafe fn protect_strings(state: State, globals: c_int) {
     }
 }
 
-/// Reading a name that the table at `index` has not is an error.
+/// Makes reading a missing field of the table at `index` raise an error.
 unsafe fn refuse_missing(state: State, index: c_int) {
-    // SAFETY: the table gets a metatable of its own.
+    // SAFETY: the value at `index` is a table, and its metatable is created here.
     unsafe {
         let table = raw::absolute(state, index);
         ffi::lua_createtable(state, 0, 1);
@@ -233,15 +232,15 @@ unsafe extern "C-unwind" fn missing(state: State) -> c_int {
     }
 }
 
-/// `table.name = value` where the table is not the script's own.
+/// The `__newindex` metamethod of proxies.
 unsafe extern "C-unwind" fn refuse(state: State) -> c_int {
-    // SAFETY: static text.
+    // SAFETY: the message is a static C string.
     unsafe { ffi::luaL_error(state, c"Attempt to modify a readonly table".as_ptr()) }
 }
 
-/// Puts `guarding` in front of a function of Lua, which it has as its first upvalue.
+/// Replaces a standard function with `wrapper`, which gets the original as its first upvalue.
 unsafe fn guard(state: State, globals: c_int, library: &[u8], name: &[u8], guarding: Function) {
-    // SAFETY: the table in which the function stands lies below it.
+    // SAFETY: the containing table is below the closure on the stack.
     unsafe {
         let is_global = library.is_empty();
         if is_global {
@@ -263,7 +262,7 @@ unsafe fn guard(state: State, globals: c_int, library: &[u8], name: &[u8], guard
 }
 
 unsafe extern "C-unwind" fn writing(state: State) -> c_int {
-    // SAFETY: a table in front of another is never written.
+    // SAFETY: the original function is never called on a proxy.
     unsafe {
         if push_real(state, 1) {
             push_error(state, b"Attempt to modify a readonly table", false);
@@ -274,7 +273,7 @@ unsafe extern "C-unwind" fn writing(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn reading(state: State) -> c_int {
-    // SAFETY: the script never gets hold of the real table, only of what is in it.
+    // SAFETY: the script receives only the real table's contents, never the table itself.
     unsafe {
         if push_real(state, 1) {
             ffi::lua_replace(state, 1);
@@ -283,9 +282,9 @@ unsafe extern "C-unwind" fn reading(state: State) -> c_int {
     }
 }
 
-/// `pairs` gives Lua's own `next` for a script's own tables, and the guarded one for the others.
+/// Installs a `pairs` that returns the guarded `next` for proxies and the original for other tables.
 unsafe fn set_pairs(state: State, globals: c_int) {
-    // SAFETY: both functions lie on the stack when the closure is made.
+    // SAFETY: both upvalues are on the stack when the closure is created.
     unsafe {
         raw::get(state, ffi::LUA_GLOBALSINDEX, b"next");
         raw::get(state, globals, b"next");

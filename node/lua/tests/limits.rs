@@ -172,8 +172,8 @@ fn extreme_integers_give_a_result_or_an_error() {
 
 #[test]
 fn inputs_of_published_vulnerabilities_are_harmless() {
-    // CVE-2025-49844: the collector runs while the parser reads the first token. The name is cut at its zero, so the string that
-    // the parser creates for it is not the script's.
+    // CVE-2025-49844: the collector runs while the parser reads the first token. The name is truncated at its NUL, so
+    // the parser creates a string that the script does not reference.
     let collected = "for i = 1, 3000 do
         local name = 'chunk' .. i
         local _, reason = loadstring(('x'):rep(i * 10) .. ' = = 1', '=' .. name .. '\\0')

@@ -1,4 +1,4 @@
-//! Patterns: what Lua's own matcher says, our own says too; and no match keeps the server waiting.
+//! Checks that the pattern matcher agrees with stock Lua and that slow operations are interruptible.
 #![expect(unsafe_code, reason = "the reference is Lua's C library")]
 
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ const NAMES: Names = Names {
     server_version: "0.1.0",
 };
 
-/// Everything that a pattern is good for, with the text and the pattern in `ARGV`.
+/// Exercises every pattern function on the text and pattern in `ARGV`.
 const EVERYTHING: &str = r"
 local out = {}
 local function note(...)
@@ -56,13 +56,13 @@ fn begin(machine: &mut Machine, chunk: Chunk, arguments: &[&[u8]]) {
     });
 }
 
-/// A plain Lua VM with Lua's own string library, and [`EVERYTHING`] compiled on top of its stack.
+/// A stock Lua VM with [`PATTERN_SCRIPT`] compiled on top of its stack.
 struct Original(*mut ffi::lua_State);
 
 impl Original {
     fn new() -> Self {
         let source = format!("local ARGV = {{...}} {EVERYTHING}");
-        // SAFETY: only a lack of memory raises an error here.
+        // SAFETY: only out-of-memory errors can be raised here.
         unsafe {
             let state = ffi::luaL_newstate();
             for open in [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string] {
@@ -101,7 +101,7 @@ impl Drop for Original {
     }
 }
 
-/// Numbers that look random, the same ones each time.
+/// A deterministic xorshift generator.
 struct Dice(u64);
 
 impl Dice {
@@ -161,7 +161,7 @@ fn patterns_mean_what_they_mean_in_lua() {
     assert!(matching > CASES / 20, "only {matching} have matched");
 }
 
-/// Each would run for minutes at least.
+/// Each script would run for at least minutes if it were not killed.
 #[test]
 fn whatever_takes_long_rests_and_can_be_killed() {
     /// Creates a table of 30 entries whose length is 2^29.

@@ -1,4 +1,4 @@
-//! What scripts see and give back, without a server: `call` answers by what it is asked.
+//! Script behavior, tested against a mock server.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ fn machine(dialect: Dialect) -> Machine {
     Machine::new(dialect, NAMES, 64 << 20).expect("there is memory")
 }
 
-/// Answers a few commands as a server would.
+/// Replies to the pending command as a mock server.
 fn answer(machine: &mut Machine) {
     let version = machine.script_version();
     let (request, out) = machine.request_and_reply();
@@ -40,7 +40,7 @@ fn answer(machine: &mut Machine) {
     }
 }
 
-/// Runs a script to its end and says what the client gets.
+/// Runs a script to completion and returns its reply.
 fn run_on(machine: &mut Machine, source: &str, keys: usize, arguments: &[&str]) -> String {
     let chunk = match machine.compile(source.as_bytes()) {
         Ok(chunk) => chunk,
@@ -289,7 +289,7 @@ fn a_script_rests_when_its_time_is_up_and_ends_when_it_is_killed() {
     assert_eq!(run_on(&mut machine, "return 1", 0, &[]), ":1");
     machine.begin(begin);
     assert_eq!(machine.resume(Some(Instant::now())), Step::Pause);
-    // Dropped while it rests.
+    // Dropping the VM with a suspended script must succeed.
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A blocking connection that shows every byte of a reply, which clients for applications hide.
+//! A blocking client that exposes replies exactly as sent, unlike application client libraries.
 
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
@@ -7,18 +7,18 @@ use std::time::{Duration, Instant};
 
 use almandine_protocol::{Malformed, Value, Version, decode, write_request};
 
-/// How long a reply may take unless [`Client::timeout`] says otherwise.
+/// Default reply timeout; see [`Client::timeout`].
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 const READ_SIZE: usize = 64 * 1024;
 
-/// Why there is no reply.
+/// A failure to send a request or receive a reply.
 #[derive(Debug)]
 pub enum ClientError {
     /// The server has closed the connection.
     Closed,
-    /// No reply in time.
+    /// The timeout expired.
     TimedOut,
-    /// The server sent what is no reply.
+    /// The server sent invalid RESP.
     Malformed(Malformed),
     /// The socket failed.
     Io(io::Error),
@@ -52,14 +52,14 @@ impl From<io::Error> for ClientError {
 /// One connection to a server.
 pub struct Client {
     stream: TcpStream,
-    /// Bytes received; those before `read` are used up.
+    /// Received bytes. Those before `read` have been consumed.
     buffer: Vec<u8>,
     read: usize,
     timeout: Duration,
 }
 
 impl Client {
-    /// Connects; the connection speaks RESP2.
+    /// Connects using RESP2.
     pub fn connect(address: SocketAddr) -> io::Result<Client> {
         let stream = TcpStream::connect_timeout(&address, REPLY_TIMEOUT)?;
         stream.set_nodelay(true)?;
@@ -71,7 +71,7 @@ impl Client {
         })
     }
 
-    /// Connects and says HELLO if `version` is not what a connection starts with.
+    /// Connects, and sends `HELLO 3` if `version` is RESP3.
     pub fn connect_with(address: SocketAddr, version: Version) -> Result<Client, ClientError> {
         let mut client = Client::connect(address)?;
         if version == Version::Resp3 {
@@ -84,7 +84,7 @@ impl Client {
         Ok(client)
     }
 
-    /// How long a reply may take from now on.
+    /// Sets the timeout for subsequent operations.
     pub fn timeout(&mut self, timeout: Duration) {
         self.timeout = timeout;
     }
@@ -95,7 +95,7 @@ impl Client {
         self.receive()
     }
 
-    /// [`Client::call`] with the words of `line`, split at blanks.
+    /// Splits `line` at whitespace and runs it with [`Client::call`].
     pub fn line(&mut self, line: &str) -> Result<Value, ClientError> {
         self.call(&line.split_whitespace().collect::<Vec<_>>())
     }
@@ -107,7 +107,7 @@ impl Client {
         self.send_raw(&request)
     }
 
-    /// Sends bytes that need not be a request.
+    /// Sends arbitrary bytes.
     pub fn send_raw(&mut self, bytes: &[u8]) -> Result<(), ClientError> {
         self.stream.set_write_timeout(Some(self.timeout))?;
         Ok(self.stream.write_all(bytes)?)
@@ -126,7 +126,7 @@ impl Client {
         requests.iter().map(|_| self.receive()).collect()
     }
 
-    /// The next reply or push.
+    /// Waits for the next reply or push message.
     pub fn receive(&mut self) -> Result<Value, ClientError> {
         let deadline = Instant::now() + self.timeout;
         loop {
@@ -141,7 +141,7 @@ impl Client {
         }
     }
 
-    /// The next reply if its bytes are here already.
+    /// Returns the next reply if it is available without blocking.
     pub fn receive_now(&mut self) -> Result<Option<Value>, ClientError> {
         if let Some(value) = self.take()? {
             return Ok(Some(value));
@@ -156,7 +156,7 @@ impl Client {
         }
     }
 
-    /// Whether anything has arrived that nobody took, or the server has closed.
+    /// Returns whether there is unread data or the connection is closed.
     pub fn has_news(&mut self) -> bool {
         if self.read < self.buffer.len() {
             return true;
@@ -170,7 +170,7 @@ impl Client {
         !matches!(peeked, Err(error) if error.kind() == ErrorKind::WouldBlock) || blocking.is_err()
     }
 
-    /// Everything until the server closes; `TimedOut` if it does not.
+    /// Collects replies until the server closes the connection. Fails with `TimedOut` if it stays open.
     pub fn until_closed(&mut self) -> Result<Vec<Value>, ClientError> {
         let mut values = Vec::new();
         loop {
@@ -182,12 +182,12 @@ impl Client {
         }
     }
 
-    /// Says that no request will follow; replies can still be read.
+    /// Shuts down the write half. Replies can still be read.
     pub fn half_close(&mut self) -> io::Result<()> {
         self.stream.shutdown(Shutdown::Write)
     }
 
-    /// The address of this end: how the server sees the client.
+    /// Returns the client's address as the server sees it.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.stream.local_addr()
     }
@@ -215,7 +215,7 @@ impl Client {
             self.buffer.drain(..self.read);
             self.read = 0;
         }
-        // A long reply is decoded from its start each time: read in ever larger steps, so that the sum stays linear.
+        // Decoding restarts after each read, so grow reads geometrically to keep the total cost linear.
         let step = READ_SIZE.max(self.buffer.len());
         let start = self.buffer.len();
         self.buffer.resize(start + step, 0);
@@ -225,7 +225,7 @@ impl Client {
         match received {
             Ok(0) => Err(ClientError::Closed),
             Err(error) if error.kind() != ErrorKind::Interrupted => Err(error.into()),
-            // A read with a timeout is not restarted after a signal; the caller asks again.
+            // A read with a timeout is not restarted after a signal; the caller retries.
             Ok(_) | Err(_) => Ok(()),
         }
     }

@@ -1,4 +1,4 @@
-//! What becomes of a write, and a counter: what was sent, what was heard, and what a node holds of that.
+//! Write outcomes, and verification of a counter against its acknowledged increments.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,26 +9,26 @@ use almandine_protocol::Value;
 use crate::client::Client;
 use crate::watch::Watch;
 
-/// What was there.
+/// The result of checking a node's data against a writer's history.
 #[derive(Debug, Default)]
 pub struct Found {
     /// Writes that were acknowledged.
     pub acknowledged: u64,
-    /// Of these, those that a replica had for certain.
+    /// Acknowledged writes that are known to have reached a replica.
     pub replicated: u64,
-    /// Acknowledged by a killed node and on no replica: they are gone.
+    /// Missing writes that a killed node acknowledged but had not replicated. This loss is permitted.
     pub gone: u64,
-    /// Of numbers that are gone: how long before the last answer of that node the first of them was acknowledged, at least.
+    /// Lower bound on the time between the first such write and the killed node's last acknowledgement.
     pub gone_span: Duration,
-    /// Gone, and must not be.
+    /// Missing writes that should have survived.
     pub lost: u64,
-    /// There more than once, or not in their order.
+    /// Writes that are duplicated or out of order.
     pub duplicates: u64,
-    /// Nobody knows their fate; they were there.
+    /// Unacknowledged writes that were applied.
     pub unheard: u64,
-    /// Nobody knows their fate; they were not there.
+    /// Unacknowledged writes that were not applied.
     pub unheard_gone: u64,
-    /// The first thing that must not be.
+    /// Description of the first consistency violation.
     pub fault: Option<String>,
 }
 
@@ -40,11 +40,11 @@ impl Found {
     }
 }
 
-/// What became of a number.
+/// The outcome of a write, as observed by the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     Unknown,
-    /// The moment is one of the [`Watch`].
+    /// Acknowledged by a node. `at` is a [`WriteProgress`] timestamp.
     Acknowledged {
         by: SocketAddr,
         at: u64,
@@ -52,7 +52,7 @@ pub(super) enum Fate {
     Replicated,
 }
 
-/// Whose acknowledgements may be gone.
+/// The killed nodes, whose unreplicated writes may be lost.
 pub(super) struct Killed<'a> {
     pub(super) addresses: &'a [SocketAddr],
     pub(super) watch: &'a Watch,
@@ -64,27 +64,27 @@ impl Killed<'_> {
         self.addresses.contains(&address)
     }
 
-    /// How long before the last answer of `by` something was acknowledged; rather less than that.
+    /// Returns a lower bound on the time from `at` to the last acknowledgement from `by`.
     pub(super) fn span(&self, by: SocketAddr, at: u64) -> Duration {
         let last = self.watch.last_sent(self.shard, by);
         Duration::from_nanos(last.saturating_sub(at))
     }
 }
 
-/// A counter, and what was heard of it.
+/// The history of increments to a counter key.
 #[derive(Debug, Default)]
 pub(super) struct Counter {
     pub(super) key: String,
     sent: u64,
     acknowledged: u64,
     replicated: u64,
-    /// Nothing below it can be found any more.
+    /// The highest replicated value. The counter must never drop below it.
     kept: u64,
-    /// The last that each node has answered.
+    /// The last value returned by each node.
     heard: BTreeMap<SocketAddr, u64>,
-    /// The last that anyone has answered.
+    /// The last value returned by any node.
     last: u64,
-    /// Answered counts that were answered again.
+    /// Acknowledged increments that were rolled back, detected by a value being returned twice.
     gone: u64,
 }
 
@@ -96,15 +96,15 @@ impl Counter {
         }
     }
 
-    /// It was counted on, or not; nobody knows.
+    /// Records an increment with an unknown outcome.
     pub(super) fn unheard(&mut self) {
         self.sent += 1;
     }
 
-    /// It was counted on.
+    /// Records an acknowledged increment.
     ///
     /// # Errors
-    /// The answer contradicts an earlier one.
+    /// Fails if the reply contradicts the history.
     pub(super) fn heard(
         &mut self,
         by: SocketAddr,
@@ -130,10 +130,10 @@ impl Counter {
         Ok(())
     }
 
-    /// Compares what is at `client`'s node with what was acknowledged.
+    /// Checks the stored value against the acknowledged increments.
     ///
     /// # Errors
-    /// The node does not tell.
+    /// Fails if the value cannot be read.
     pub(super) fn compare(
         &self,
         client: &mut Client,
@@ -158,10 +158,10 @@ impl Counter {
         Ok(())
     }
 
-    /// Begins anew.
+    /// Clears the history and deletes the key.
     ///
     /// # Errors
-    /// The node does not delete what it has.
+    /// Fails if DEL fails.
     pub(super) fn forget(&mut self, client: &mut Client) -> Result<(), String> {
         *self = Counter {
             key: std::mem::take(&mut self.key),
@@ -171,7 +171,7 @@ impl Counter {
     }
 }
 
-/// Asks for something that must not be refused.
+/// Runs a command, converting an error reply to `Err`.
 pub(super) fn call(client: &mut Client, request: &[&str]) -> Result<Value, String> {
     let reply = client.call(request);
     match reply.map_err(|error| format!("{request:?}: {error}"))? {

@@ -1,17 +1,17 @@
-//! A client of our own, for programs that drive nodes from outside: the drill and the tests.
+//! A test client and write checker for the drill and the integration tests.
 //!
 //! ```text
-//!   client.rs   a blocking connection: pipelines, timeouts, replies that nobody asked for
-//!   writer.rs   writes wherever its shard is
-//!   numbers.rs  what was sent to a list, a set, a stream or by a script, and what a node holds of that
-//!   history.rs  the same of a counter, and what becomes of a write
-//!   watch.rs    what writers and a story tell each other while it goes on
-//!   wait.rs     waiting for a condition
-//!   ports.rs    where nodes may listen
+//!   client.rs    blocking connection with pipelines, timeouts and push messages
+//!   writer.rs    workload that follows a shard's primary
+//!   sequence.rs  checks numbers written to a list, a set or a stream, or by a script
+//!   history.rs   write outcomes and the counter check
+//!   progress.rs  state shared by the writers and the running scenario
+//!   wait.rs      polling for a condition
+//!   ports.rs     free port selection
 //! ```
-//! A writer sends 0, 1, 2, ... to a list, to a set, to a stream and by a script to two keys, and counts in a counter. It never
-//! sends a number again whose fate it does not know: so a gap is a loss, a repetition a duplicate, and a number in one of the two
-//! keys half a script.
+//! A writer sends 0, 1, 2, ... to a list, a set, a stream and (by script) a pair of keys, and increments a counter. It
+//! never retries a write whose outcome is unknown. So a gap means a lost write, a repeat means a duplicate, and a
+//! number in only one key of the pair means a partly applied script.
 
 mod client;
 mod deployment;

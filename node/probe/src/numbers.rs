@@ -1,4 +1,4 @@
-//! Numbers that a writer sends to one key, what was answered, and what a node holds of them.
+//! Records a sequence of numbers written to one key and verifies it against a node's data.
 
 use std::collections::BTreeMap;
 
@@ -7,45 +7,45 @@ use almandine_protocol::Value;
 use crate::client::Client;
 use crate::history::{Fate, Found, Killed, call};
 
-/// Writes a number to a list and where it stands there to a hash: both or nothing.
+/// Atomically appends a number to a list and stores its position in a hash.
 const GROUP: &str = "local place = redis.call('RPUSH', KEYS[1], ARGV[1]) \
                      redis.call('HSET', KEYS[2], ARGV[1], place) \
                      return place";
 
-/// What numbers are sent to.
+/// The data structure that a sequence is written to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
     List,
     Set,
     Stream,
-    /// A list and a hash, by a script.
+    /// A list and a hash, written by one script.
     Group,
 }
 
-/// Where a number stands.
+/// The position of a stored number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// Counted from 1.
+    /// One-based index.
     Nth(u64),
-    /// In a stream.
+    /// Stream entry ID.
     Id(u64, u64),
 }
 
-/// A number.
+/// The record of one write.
 #[derive(Debug, Clone, Copy)]
 struct Sent {
     fate: Fate,
-    /// By the answer, if there was one that tells.
+    /// The position reported in the reply, if any.
     place: Option<Place>,
 }
 
-/// 0, 1, 2, ... sent to one key, each once.
+/// The history of writing 0, 1, 2, ... to one key, each at most once.
 pub(super) struct Numbers {
     shape: Shape,
     key: String,
-    /// Of a group, the hash.
+    /// The hash key used by [`Workload::Script`].
     places_key: String,
-    /// By number, what was sent and may be there.
+    /// Writes that may have been applied, by number.
     sent: BTreeMap<u64, Sent>,
     pub(super) next: u64,
 }
@@ -67,7 +67,7 @@ impl Numbers {
         }
     }
 
-    /// What sends a number.
+    /// Builds the command that writes `number`.
     pub(super) fn request<'a>(&'a self, number: &'a str) -> Vec<&'a str> {
         let (key, places) = (&self.key, &self.places_key);
         match self.shape {
@@ -78,10 +78,10 @@ impl Numbers {
         }
     }
 
-    /// What became of the next number, and what was answered to it if anything was.
+    /// Records the outcome of writing the next number.
     ///
     /// # Errors
-    /// The answer contradicts what was sent.
+    /// Fails if the reply is not valid for a new number.
     pub(super) fn note(&mut self, fate: Fate, reply: Option<&Value>) -> Result<(), String> {
         let place = match reply {
             Some(reply) => self.answered(reply)?,
@@ -92,7 +92,7 @@ impl Numbers {
         Ok(())
     }
 
-    /// Where the next number stands by this answer; a set does not tell.
+    /// Extracts the position from a write's reply. Sets have no positions.
     fn answered(&self, reply: &Value) -> Result<Option<Place>, String> {
         let place = match self.shape {
             Shape::Set if reply.integer() == Some(1) => return Ok(None),
@@ -107,10 +107,10 @@ impl Numbers {
         }
     }
 
-    /// Compares what is at `client`'s node with what was acknowledged.
+    /// Checks the node's data against the recorded writes.
     ///
     /// # Errors
-    /// The node does not tell.
+    /// Fails if the data cannot be read.
     pub(super) fn compare(
         &self,
         client: &mut Client,
@@ -164,7 +164,7 @@ impl Numbers {
         Ok(())
     }
 
-    /// Where each number stands. Except in a set each is there once, in the order in which they were sent.
+    /// Reads each number's position. Except in a set, also checks that the numbers strictly increase.
     fn places(
         &self,
         client: &mut Client,
@@ -194,7 +194,7 @@ impl Numbers {
         Ok(places)
     }
 
-    /// Both writes of every script are there, or none.
+    /// Checks that each script's two writes are both present or both absent.
     fn compare_halves(
         &self,
         client: &mut Client,
@@ -218,17 +218,17 @@ impl Numbers {
         Ok(())
     }
 
-    /// Begins anew: a history does not grow for ever.
+    /// Clears the history and deletes the keys, to bound their size.
     ///
     /// # Errors
-    /// The node does not delete what it has.
+    /// Fails if DEL fails.
     pub(super) fn forget(&mut self, client: &mut Client) -> Result<(), String> {
         self.sent.clear();
         call(client, &["DEL", &self.key, &self.places_key]).map(drop)
     }
 }
 
-/// An element of a list or set, or an entry of a stream.
+/// Parses a list element, set member or stream entry into its number and position.
 fn entry(element: &Value, nth: u64) -> Option<(u64, Place)> {
     let Value::Array(parts) = element else {
         return Some((number(element)?, Place::Nth(nth)));

@@ -1,4 +1,4 @@
-//! Ports that nobody takes while a node is dead: below those that the system gives to connections, which a story has many of.
+//! Selects ports below the ephemeral range, so that outgoing connections cannot take a node's port while it is down.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
@@ -6,17 +6,17 @@ use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// The system gives ports from 32768 on to whoever asks for none in particular.
+/// Linux's default ephemeral port range starts at 32768.
 const RANGE: Range<u16> = 20_000..32_700;
 
-/// A port of loopback that is free, and that this process does not hand out again soon.
+/// Returns a free loopback port that this process has not handed out recently.
 ///
 /// # Errors
-/// None is free.
+/// Fails if no port in the range is free.
 pub fn free_port() -> io::Result<u16> {
     static NEXT: OnceLock<AtomicU16> = OnceLock::new();
     let count = RANGE.len() as u16;
-    // Processes that run at once begin far from each other.
+    // Derive the start from the PID so that concurrent processes rarely collide.
     let next = NEXT.get_or_init(|| {
         let begin = std::process::id().wrapping_mul(7919) % u32::from(count);
         AtomicU16::new(begin as u16)

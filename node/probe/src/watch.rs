@@ -1,4 +1,4 @@
-//! What writers and whoever plays a story tell each other while it goes on.
+//! State shared between the writers and a running failover scenario.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -6,45 +6,45 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// No moment.
+/// Marks an unset timestamp.
 const NEVER: u64 = u64::MAX;
 
-/// See the module.
+/// Per-shard write statistics and the writers' stop flag.
 pub struct Watch {
     begun: Instant,
     is_over: AtomicBool,
     shards: Vec<ShardWatch>,
 }
 
-/// Moments are nanoseconds since the beginning.
+/// Statistics for one shard. Timestamps are nanoseconds since the start.
 struct ShardWatch {
     acknowledged: AtomicU64,
-    /// Answers that were none, and connections that broke.
+    /// Number of error replies and broken connections.
     errors: AtomicU64,
-    /// When it was marked.
+    /// Start of the current measurement.
     mark: AtomicU64,
-    /// The first answer to what was sent after the mark.
+    /// Time of the first acknowledgement of a write sent after the mark.
     first: AtomicU64,
-    /// The last answer.
+    /// Time of the latest acknowledgement.
     last: AtomicU64,
-    /// The longest time without one since the mark.
+    /// Longest interval between acknowledgements since the mark.
     gap: AtomicU64,
     served: Mutex<Served>,
 }
 
-/// Who answers for a shard.
+/// Tracks which node acts as a shard's primary.
 #[derive(Default)]
 struct Served {
-    /// Whose turn it is, and when its first answer came.
+    /// The current primary and the time of its first reply.
     turn: Option<(SocketAddr, u64)>,
-    /// How often it became somebody else's turn.
+    /// Number of primary changes observed.
     changes: u64,
-    /// When the last that each node has acknowledged was sent.
+    /// Send time of the latest write that each node acknowledged.
     last_sent: BTreeMap<SocketAddr, u64>,
 }
 
 impl Watch {
-    /// Begins now, with so many shards.
+    /// Starts tracking `shards` shards.
     pub fn new(shards: usize) -> Watch {
         let shard = || ShardWatch {
             acknowledged: AtomicU64::new(0),
@@ -62,22 +62,22 @@ impl Watch {
         }
     }
 
-    /// Nanoseconds since the beginning.
+    /// Returns the nanoseconds elapsed since the start.
     pub fn now(&self) -> u64 {
         u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(NEVER)
     }
 
-    /// Writers stop.
+    /// Signals the writers to stop.
     pub fn end(&self) {
         self.is_over.store(true, Ordering::SeqCst);
     }
 
-    /// Whether it has ended.
+    /// Returns whether the writers should stop.
     pub fn is_over(&self) -> bool {
         self.is_over.load(Ordering::SeqCst)
     }
 
-    /// A write that was sent at `sent` is answered by the node at `by`.
+    /// Records that node `by` acknowledged a write sent at time `sent`.
     pub fn acknowledged(&self, shard: usize, by: SocketAddr, sent: u64) {
         let (shard, now) = (&self.shards[shard], self.now());
         let mut served = shard.served();
@@ -101,30 +101,30 @@ impl Watch {
         }
     }
 
-    /// A read or a write that was sent at `sent` is answered by the node at `by`, as only who leads the shard may. If it was
-    /// sent after another one had answered, that one leads no more: two that lead at once change places again and again.
+    /// Records that node `by` served a primary-only request sent at time `sent`. This counts as a primary change if the
+    /// request was sent after another node first replied, so split brain shows up as repeated changes.
     pub fn served(&self, shard: usize, by: SocketAddr, sent: u64) {
         let now = self.now();
         self.shards[shard].served().answered(by, sent, now);
     }
 
-    /// How often another node began to answer for the shard.
+    /// Returns the number of primary changes observed.
     pub fn changes(&self, shard: usize) -> u64 {
         self.shards[shard].served().changes
     }
 
-    /// When the last write was sent that the node at `by` has acknowledged.
+    /// Returns the send time of the latest write that node `by` acknowledged.
     pub fn last_sent(&self, shard: usize, by: SocketAddr) -> u64 {
         let served = self.shards[shard].served();
         served.last_sent.get(&by).copied().unwrap_or_default()
     }
 
-    /// An answer that was none, or a connection that broke.
+    /// Records an error reply or a broken connection.
     pub fn failed(&self, shard: usize) {
         self.shards[shard].errors.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// From now on the shard's gap is looked at.
+    /// Starts measuring the shard's write gap.
     pub fn mark(&self, shard: usize) {
         let shard = &self.shards[shard];
         shard.mark.store(self.now(), Ordering::SeqCst);
@@ -132,17 +132,17 @@ impl Watch {
         shard.gap.store(0, Ordering::SeqCst);
     }
 
-    /// Writes of a shard that are answered.
+    /// Returns the number of acknowledged writes.
     pub fn count(&self, shard: usize) -> u64 {
         self.shards[shard].acknowledged.load(Ordering::SeqCst)
     }
 
-    /// How often [`Watch::failed`] was said of a shard.
+    /// Returns the number of recorded errors.
     pub fn errors(&self, shard: usize) -> u64 {
         self.shards[shard].errors.load(Ordering::SeqCst)
     }
 
-    /// How long after the mark the first write was answered that was sent after it.
+    /// Returns the time from the mark until a write sent after it was first acknowledged.
     pub fn first_after_mark(&self, shard: usize) -> Option<Duration> {
         let shard = &self.shards[shard];
         let first = shard.first.load(Ordering::SeqCst);
@@ -150,14 +150,14 @@ impl Watch {
         (first != NEVER).then(|| Duration::from_nanos(first.saturating_sub(mark)))
     }
 
-    /// The longest time without an answer since the mark.
+    /// Returns the longest interval between acknowledgements since the mark.
     pub fn gap(&self, shard: usize) -> Duration {
         Duration::from_nanos(self.shards[shard].gap.load(Ordering::SeqCst))
     }
 }
 
 impl Served {
-    /// See [`Watch::served`].
+    /// See [`WriteProgress::record_served`].
     fn answered(&mut self, by: SocketAddr, sent: u64, now: u64) {
         match self.turn {
             Some((other, since)) if other == by || sent <= since => return,
@@ -169,7 +169,7 @@ impl Served {
 }
 
 impl ShardWatch {
-    /// Nothing is half done where a thread may panic.
+    /// Locks the tracker. Poisoning is ignored because no update can panic halfway.
     fn served(&self) -> MutexGuard<'_, Served> {
         self.served.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -186,7 +186,7 @@ mod tests {
         let early = watch.now();
         let later = || {
             let now = watch.now();
-            // Moments must differ.
+            // Ensure distinct timestamps.
             while watch.now() == now {}
             watch.now()
         };
@@ -195,7 +195,7 @@ mod tests {
         assert_eq!(watch.changes(0), 0);
         watch.served(0, other, later());
         assert_eq!(watch.changes(0), 1);
-        // What was sent before the other one had answered may be answered late.
+        // A late reply to a request that predates the new primary is not a change.
         watch.served(0, one, early);
         assert_eq!(watch.changes(0), 1);
         watch.served(0, one, later());

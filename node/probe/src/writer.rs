@@ -1,4 +1,4 @@
-//! One client that writes to its shard, wherever that is, and what it may find of it afterwards.
+//! A workload client that follows its shard's primary and later verifies its writes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,49 +11,49 @@ use crate::numbers::{Numbers, Shape};
 use crate::wait::wait_until;
 use crate::watch::Watch;
 
-/// Longer than a failover lets writes wait.
+/// Exceeds the longest write pause during a failover.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two attempts while nobody takes a write.
+/// Delay between attempts while no node accepts writes.
 const PAUSE: Duration = Duration::from_millis(4);
-/// How long a replica may take to confirm a write, in milliseconds.
+/// Timeout passed to WAIT, in milliseconds.
 const CONFIRMATION_MS: &str = "100";
 
-/// See the module.
+/// Writes continuously to one shard and records the outcome of each write.
 pub struct Writer {
     numbers: [Numbers; 4],
     counter: Counter,
     route: Route,
 }
 
-/// How requests come to the shard.
+/// The connection to a shard's current primary.
 struct Route {
     shard: usize,
     /// The nodes of the shard.
     addresses: Vec<SocketAddr>,
-    /// Where the next attempt goes.
+    /// The node to try next.
     target: SocketAddr,
     client: Option<Client>,
-    /// Whether it asks after each write that a replica has it.
+    /// Whether each write is followed by WAIT.
     is_careful: bool,
-    /// Whether what was acknowledged and not replicated may be lost.
+    /// Whether acknowledged but unreplicated writes may be lost.
     may_lose: bool,
 }
 
-/// What came of an attempt.
+/// The result of one write attempt.
 enum Attempt {
     Done {
         is_replicated: bool,
         reply: Value,
     },
-    /// It was not carried out.
+    /// The write was definitely not applied.
     Refused(Vec<u8>),
-    /// Nobody knows.
+    /// The write may or may not have been applied.
     Broken,
 }
 
 impl Writer {
-    /// `tag` gives its keys a slot of the shard, which the nodes at `addresses` may lead. Who `is_careful` asks after each write
-    /// whether a replica has it; unless it `may_lose` something nothing that was acknowledged may be gone.
+    /// Creates a writer for the shard whose nodes are at `addresses`. The hash tag `tag` must map to one of its slots.
+    /// `uses_wait` follows each write with WAIT. Unless `may_lose` is set, every acknowledged write must survive.
     pub fn new(
         shard: usize,
         tag: &str,
@@ -76,15 +76,15 @@ impl Writer {
         }
     }
 
-    /// Which shard it writes to.
+    /// Returns the index of the target shard.
     pub fn shard(&self) -> usize {
         self.route.shard
     }
 
-    /// Writes until it is over. What contradicts an earlier answer is an error.
+    /// Writes until `progress` is stopped.
     ///
     /// # Errors
-    /// That contradiction.
+    /// Fails if a reply contradicts an earlier one.
     pub fn write(&mut self, watch: &Watch) -> Result<(), String> {
         while !watch.is_over() {
             for numbers in &mut self.numbers {
@@ -95,11 +95,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Compares what is at `client`'s node with what was acknowledged while `watch` was kept, of which some may be gone if a
-    /// `killed` one has acknowledged it; begins anew.
+    /// Checks the node's data against the recorded writes, then clears both. Unreplicated writes acknowledged by a
+    /// `killed` node may be missing.
     ///
     /// # Errors
-    /// The node does not tell.
+    /// Fails if the data cannot be read or deleted.
     pub fn compare(
         &mut self,
         client: &mut Client,
@@ -165,7 +165,7 @@ impl Route {
         Ok(())
     }
 
-    /// One attempt; if it has not succeeded the next one goes where the slot may be.
+    /// Tries a write once. On failure, retargets to the redirect address or the next node.
     fn attempt(&mut self, request: &[&str], watch: &Watch) -> Attempt {
         let (sent, by) = (watch.now(), self.target);
         let attempt = match self.connected() {
@@ -202,8 +202,8 @@ impl Route {
             None => {
                 let mut client = Client::connect(self.target).ok()?;
                 client.timeout(REPLY_TIMEOUT);
-                // Whoever listens for a node that is dead cannot answer: nothing that is written may be in doubt for that. A replica
-                // of a group names its primary from then on.
+                // A proxy may accept connections for a dead node; a round trip detects that before a write is left in
+                // doubt. This command also makes group replicas reply with REDIRECT.
                 client.call(&["CLIENT", "CAPA", "redirect"]).ok()?;
                 Some(client)
             }
@@ -243,7 +243,7 @@ impl Route {
     }
 }
 
-/// The address in `MOVED slot host:port` or `REDIRECT host:port`.
+/// Parses the address in `MOVED slot host:port` or `REDIRECT host:port`.
 fn moved_to(reason: &[u8]) -> Option<SocketAddr> {
     let text = std::str::from_utf8(reason).ok()?;
     let mut words = text.split(' ');

@@ -1,4 +1,4 @@
-//! Until when a certificate holds, and whom it names.
+//! Extracts validity periods and names from X.509 certificates.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,25 +11,25 @@ use x509_cert::ext::pkix::name::GeneralName;
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
-/// Whom a certificate names.
+/// The identities in a certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Names {
     /// The first common name of the subject.
     pub common: Option<String>,
-    /// The URIs among its other names.
+    /// The URI subject alternative names.
     pub uris: Vec<String>,
 }
 
-/// What is shown of a certificate in use.
+/// Certificate details reported by INFO.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
-    /// Its number, as its authority counts; hex digits.
+    /// Serial number in hex.
     pub serial: String,
-    /// Until when it holds, after 1970.
+    /// Expiry time since the Unix epoch.
     pub until: Duration,
 }
 
-/// Since and until when it holds.
+/// A certificate's validity period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Validity {
     from: Duration,
@@ -42,7 +42,7 @@ fn parse(certificate: &CertificateDer<'_>) -> Result<Certificate, String> {
 }
 
 impl Names {
-    /// Those of a certificate; none if it cannot be read.
+    /// Extracts the names. An unparsable certificate has none.
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Self {
         let Ok(certificate) = parse(certificate) else {
             return Names::default();
@@ -71,7 +71,7 @@ impl Shown {
         let serial = certificate.serial_number.as_bytes().iter();
         let digits = serial.map(|byte| format!("{byte:02X}"));
         Some(Shown {
-            // The first byte may only say that the number is not negative.
+            // Strip the leading zero byte that DER adds to keep the number positive.
             serial: digits.collect::<String>().trim_start_matches("00").into(),
             until: certificate.validity.not_after.to_unix_duration(),
         })
@@ -88,8 +88,10 @@ impl Validity {
         })
     }
 
+    /// Checks the validity period against `now`.
+    ///
     /// # Errors
-    /// Why it does not hold at this moment.
+    /// Fails if the certificate has expired or is not yet valid.
     pub(crate) fn check(self, now: SystemTime) -> Result<(), String> {
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         if now > self.until {
@@ -111,7 +113,7 @@ mod tests {
     use super::Names;
 
     fn common(names: &[&str]) -> Option<String> {
-        // The same name twice needs two types of it.
+        // rcgen keeps one value per `DnType`, so add the second CN by its OID.
         let types = [DnType::CommonName, DnType::CustomDnType(vec![2, 5, 4, 3])];
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();

@@ -1,4 +1,4 @@
-//! Versions, ciphers and groups, by the names that OpenSSL gives them.
+//! Maps OpenSSL names to TLS versions, cipher suites and key exchange groups.
 
 use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider, kx_group};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup};
@@ -11,7 +11,7 @@ use crate::Unfit;
 
 type Named<T> = (&'static str, T);
 
-/// In the order of preference, as the provider has them.
+/// TLS 1.3 suites in the provider's order of preference.
 const MODERN: &[Named<SupportedCipherSuite>] = &[
     (
         "TLS_AES_256_GCM_SHA384",
@@ -52,9 +52,9 @@ const CLASSIC: &[Named<SupportedCipherSuite>] = &[
         cipher_suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
     ),
 ];
-/// Names of OpenSSL for all that is strong.
+/// OpenSSL keywords that select every supported suite.
 const ALL: &[&str] = &["DEFAULT", "HIGH", "ALL"];
-/// What is none of the above anyway, so that leaving it out changes nothing.
+/// OpenSSL keywords that match no supported suite, so excluding them is a no-op.
 const NEVER: &[&str] = &[
     "3DES",
     "aDSS",
@@ -96,7 +96,7 @@ const GROUPS: &[Named<&dyn SupportedKxGroup>] = &[
     ("secp384r1", kx_group::SECP384R1),
 ];
 
-/// What `tls-protocols` says.
+/// Parses `tls-protocols`.
 pub(crate) fn versions(params: &Params) -> Result<Vec<&'static SupportedProtocolVersion>, Unfit> {
     let mut chosen = Vec::new();
     for name in params.tls_protocols.split_whitespace() {
@@ -119,7 +119,7 @@ pub(crate) fn versions(params: &Params) -> Result<Vec<&'static SupportedProtocol
     }
 }
 
-/// Ciphers and groups, with all that belongs to them.
+/// Builds a crypto provider with the configured cipher suites and groups.
 pub(crate) fn provider(params: &Params) -> Result<CryptoProvider, Unfit> {
     let mut provider = default_provider();
     let modern = named("tls-ciphersuites", &params.tls_ciphersuites, MODERN)?;
@@ -146,7 +146,7 @@ fn unknown<T>(param: &str, name: &str, table: &[Named<T>]) -> Unfit {
     Unfit::new(param, reason)
 }
 
-/// Those of a list of names with colons between them; all if it is empty.
+/// Parses a colon-separated list of names. An empty list selects all of `table`.
 fn named<T: Copy>(param: &str, list: &str, table: &[Named<T>]) -> Result<Vec<T>, Unfit> {
     let names = list.split(':').filter(|name| !name.is_empty());
     let chosen = names.map(|name| find(name, table).ok_or_else(|| unknown(param, name, table)));
@@ -157,7 +157,8 @@ fn named<T: Copy>(param: &str, list: &str, table: &[Named<T>]) -> Result<Vec<T>,
     }
 }
 
-/// A list as OpenSSL reads it, as far as it is about ciphers that there are: `DEFAULT:!MEDIUM`, or names.
+/// Parses the subset of OpenSSL's cipher list syntax that applies to the supported suites, such as `DEFAULT:!MEDIUM` or
+/// explicit names.
 fn classic(list: &str) -> Result<Vec<SupportedCipherSuite>, Unfit> {
     let param = "tls-ciphers";
     let mut chosen: Vec<SupportedCipherSuite> = Vec::new();

@@ -1,4 +1,4 @@
-//! What the node shows and whom it trusts, as the parameters say.
+//! Builds rustls configurations from the TLS parameters.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -20,42 +20,42 @@ use crate::memory::Memory;
 use crate::peers::{CaVerifier, Shown};
 use crate::{Session, Unfit};
 
-/// The credentials in force; none = nothing uses TLS.
+/// The current credentials, or none if TLS is not in use.
 #[derive(Debug, Default)]
 pub struct Tls(ArcSwapOption<Credentials>);
 
-/// See the module. Connections keep those that they have begun with.
+/// The node's certificates and trusted CAs. A connection keeps the credentials that it started with.
 #[derive(Debug)]
 pub struct Credentials {
-    /// For clients.
+    /// Configuration for incoming client connections.
     clients: Arc<ServerConfig>,
-    /// For nodes that dial us; none without authorities.
+    /// Configuration for incoming node connections; `None` without a CA.
     members: Option<Arc<ServerConfig>>,
-    /// For whom we dial; none without authorities.
+    /// Configuration for outgoing connections; `None` without a CA.
     dialled: Option<Arc<ClientConfig>>,
     /// `tls-expected-peer-name`
     peer_name: Option<ServerName<'static>>,
-    /// Of the files that they were read from.
+    /// Hash of the source files, used to detect changes.
     mark: u64,
-    /// The certificates of the node, as a server and as a client, and of the authority that comes first.
+    /// The server certificate, the client certificate and the first CA certificate.
     pub in_use: [Option<certificate::Shown>; 3],
 }
 
 impl Tls {
-    /// Those in force.
+    /// Returns the current credentials.
     pub fn current(&self) -> Option<Arc<Credentials>> {
         self.0.load_full()
     }
 
-    /// Puts others in force, for connections that begin from now on.
+    /// Replaces the credentials for new connections.
     pub fn replace(&self, credentials: Option<Credentials>) {
         self.0.store(credentials.map(Arc::new));
     }
 
-    /// Reads the files again; whether they have changed. If anything is wrong with them, the old ones stay in force.
+    /// Reloads the files and returns whether they changed.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// Fails if a file is invalid, keeping the old credentials.
     pub fn reload(&self, params: &Params) -> Result<bool, Unfit> {
         let new = Credentials::load(params)?;
         let mark = |credentials: &Credentials| credentials.mark;
@@ -67,7 +67,7 @@ impl Tls {
     }
 }
 
-/// What all configurations share.
+/// Settings shared by the server and client configurations.
 struct BaseConfig<'a> {
     params: &'a Params,
     provider: Arc<CryptoProvider>,
@@ -76,10 +76,10 @@ struct BaseConfig<'a> {
 }
 
 impl Credentials {
-    /// What the parameters name; none if nothing uses TLS.
+    /// Loads the configured files. Returns `None` if TLS is not in use.
     ///
     /// # Errors
-    /// The file or parameter that cannot be used, and why.
+    /// Identifies the invalid file or parameter.
     pub fn load(params: &Params) -> Result<Option<Self>, Unfit> {
         if !params.uses_tls() {
             return Ok(None);
@@ -138,36 +138,36 @@ impl Credentials {
         }))
     }
 
-    /// The listening end of a connection that a client has made.
+    /// Creates a server session for a client connection.
     ///
     /// # Errors
-    /// There is no memory, or there are no random bytes.
+    /// Fails if rustls cannot create the session.
     pub fn accept_client(&self) -> Result<Session, rustls::Error> {
         Session::accept(self.clients.clone())
     }
 
-    /// The same for a node; its certificate is always demanded.
+    /// Creates a server session for another node, which must present a certificate.
     ///
     /// # Errors
-    /// There are no authorities that could know it.
+    /// Fails if no CA is configured.
     pub fn accept_member(&self) -> Result<Session, rustls::Error> {
         let members = self.members.as_ref().ok_or_else(no_authorities)?;
         Session::accept(members.clone())
     }
 
-    /// The dialling end of a connection to `host`.
+    /// Creates a client session for a connection to `host`.
     ///
     /// # Errors
-    /// There are no authorities that could know it.
+    /// Fails if no CA is configured.
     pub fn dial(&self, host: &str) -> Result<Session, rustls::Error> {
         let dialled = self.dialled.as_ref().ok_or_else(no_authorities)?;
         Session::dial(dialled.clone(), host)
     }
 
-    /// Whether the certificate of a node that has dialled us has the name that is demanded.
+    /// Checks a connecting node's certificate against `tls-expected-peer-name`.
     ///
     /// # Errors
-    /// Which names it has instead.
+    /// Fails if the name does not match, listing the certificate's names.
     pub fn check_member(&self, session: &Session) -> Result<(), rustls::Error> {
         match (&self.peer_name, session.certificate()) {
             (Some(name), Some(certificate)) => {
@@ -233,7 +233,7 @@ impl BaseConfig<'_> {
     }
 }
 
-/// What is shown to those who dial us, the best first, and to those whom we dial.
+/// Loads the server certificates, in order of preference, and the client certificate.
 fn own_certificates(
     params: &Params,
     provider: &CryptoProvider,
@@ -266,7 +266,7 @@ fn own_certificates(
     Ok((shown, own))
 }
 
-/// A certificate and its key, by parameter and path.
+/// A certificate and its key, each as `(parameter name, path)`.
 struct Pair<'a> {
     certificate: (&'a str, &'a str),
     key: (&'a str, &'a str),
@@ -306,7 +306,7 @@ impl Pair<'_> {
     }
 }
 
-/// Whom the node trusts to know others, and the first of them; none if it need not know anybody.
+/// Loads the trusted CAs and the details of the first. Returns `None` if none is configured or required.
 fn authorities(
     params: &Params,
     reader: &mut Reader,
@@ -343,7 +343,7 @@ fn authorities(
     Ok(Some((roots, first)))
 }
 
-/// Those that hold at this moment: a bundle may have older ones too.
+/// Adds the currently valid certificates to `roots`, because a bundle may include expired ones. Fails if none is valid.
 fn trust(
     roots: &mut RootCertStore,
     path: &str,

@@ -1,4 +1,4 @@
-//! Certificates and keys, as they stand in files.
+//! Reads PEM certificates and private keys.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hasher};
@@ -16,12 +16,12 @@ const ENCRYPTED: (&str, &str) = (
     "-----END ENCRYPTED PRIVATE KEY-----",
 );
 
-/// Reads files, and remembers what all of them together hold.
+/// Reads files and keeps a running hash of their contents.
 #[derive(Default)]
 pub(crate) struct Reader(DefaultHasher);
 
 impl Reader {
-    /// The same as long as the files are.
+    /// Returns the hash of all files read so far.
     pub(crate) fn mark(&self) -> u64 {
         self.0.finish()
     }
@@ -33,7 +33,7 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// All certificates of a file, at least one.
+    /// Reads all certificates in a file. Fails if there are none.
     pub(crate) fn certificates(
         &mut self,
         path: &str,
@@ -47,7 +47,7 @@ impl Reader {
         }
     }
 
-    /// Those of every file of a directory; what is none is passed over.
+    /// Reads the certificates in a directory, skipping files that contain none.
     pub(crate) fn directory(&mut self, path: &str) -> Result<Vec<CertificateDer<'static>>, Unfit> {
         let failed = |error: io::Error| Unfit::new(path, told(&error));
         let mut files = Vec::new();
@@ -69,7 +69,7 @@ impl Reader {
         }
     }
 
-    /// The private key of a file.
+    /// Reads a private key, decrypting it if necessary.
     pub(crate) fn key(
         &mut self,
         path: &str,
@@ -113,7 +113,7 @@ fn decrypt(text: &str, password: &[u8]) -> Result<PrivateKeyDer<'static>, String
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
 }
 
-/// An error without its number.
+/// Formats common I/O errors without the OS error number.
 fn told(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "there is no such file".into(),

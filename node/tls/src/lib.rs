@@ -1,15 +1,15 @@
-//! TLS without sockets: what a node shows and trusts, and the two ends of a connection as bytes in and bytes out.
+//! Sans-I/O TLS: certificates, trust configuration and sessions that work on byte buffers.
 //!
 //! ```text
 //!   parameters ──▶ credentials.rs ──▶ Session::accept, Session::dial ──▶ session.rs: records in and out
-//!                    ├── files.rs         certificates and keys, as they stand in files
-//!                    ├── certificate.rs   until when one holds, whom it names
-//!                    ├── choices.rs       versions, ciphers, groups, by the names that OpenSSL gives them
-//!                    ├── peers.rs         whose certificate is good enough
-//!                    └── memory.rs        sessions that may be resumed
+//!                    ├── files.rs          PEM certificates and keys
+//!                    ├── certificate.rs    validity periods and subject names
+//!                    ├── algorithms.rs     versions, ciphers and groups by OpenSSL name
+//!                    ├── peers.rs          certificate verification and selection
+//!                    └── session_cache.rs  session resumption
 //! ```
 //!
-//! Architecture invariant: no socket, no thread, no timer. Whoever has the connection carries the bytes.
+//! Architecture invariant: no sockets, threads or timers. The owner of the connection performs all I/O.
 
 mod certificate;
 mod choices;
@@ -25,10 +25,10 @@ pub use self::certificate::{Names, Shown};
 pub use self::credentials::{Credentials, Tls};
 pub use self::session::{Received, Session};
 
-/// Why what the parameters name cannot be used.
+/// An invalid TLS configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unfit {
-    /// The file or the parameter.
+    /// The offending file or parameter.
     what: String,
     reason: String,
 }

@@ -1,4 +1,4 @@
-//! Sessions that may be resumed.
+//! The server-side cache for TLS session resumption.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustls::server::StoresServerSessions;
 
-/// Holds the newest sessions for a while.
+/// A session cache bounded by entry count and age.
 pub(crate) struct Memory {
     most: usize,
     lifetime: Duration,
@@ -17,7 +17,7 @@ pub(crate) struct Memory {
 #[derive(Default)]
 struct CachedSessions {
     sessions: HashMap<Vec<u8>, (Instant, Vec<u8>)>,
-    /// The oldest first; some may be gone.
+    /// Insertion order, oldest first. May include sessions that were already removed.
     order: VecDeque<(Instant, Vec<u8>)>,
 }
 
@@ -36,7 +36,7 @@ impl Memory {
 }
 
 impl CachedSessions {
-    /// Forgets the oldest ones: those that are too old, and as many as there are too many.
+    /// Evicts expired sessions, and the oldest ones in excess of `capacity`.
     fn trim(&mut self, most: usize, lifetime: Duration, now: Instant) {
         while let Some((since, _)) = self.order.front() {
             if self.order.len() <= most && now.duration_since(*since) < lifetime {

@@ -1,4 +1,4 @@
-//! Whose certificate is good enough.
+//! Server certificate verification and selection.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-/// A server that one of the authorities knows, as Redis does it: nodes are dialled by addresses, which certificates seldom
-/// name. `tls-expected-peer-name` demands a name.
+/// Accepts any server certificate signed by a trusted CA, as Redis does, because nodes are dialed by IP addresses that
+/// certificates rarely list. The name is checked only if `tls-expected-peer-name` is set.
 #[derive(Debug)]
 pub(crate) struct CaVerifier {
     pub(crate) roots: Arc<RootCertStore>,
@@ -65,7 +65,7 @@ impl ServerCertVerifier for CaVerifier {
     }
 }
 
-/// The certificates that the node shows: the first one that the client can check.
+/// Presents the first certificate whose signature scheme the client supports.
 #[derive(Debug)]
 pub(crate) struct Shown(pub(crate) Vec<Arc<CertifiedKey>>);
 

@@ -1,12 +1,12 @@
-//! One end of a connection: records in, bytes out, and the reverse. Whoever owns the socket says how records are received and
-//! sent.
+//! A sans-I/O TLS session. The owner of the socket supplies callbacks that send and receive records.
 //!
 //! ```text
-//!   greet, until it says true ──▶ read, write ──▶ close
+//!   handshake, until it returns true ──▶ read, write ──▶ close
 //! ```
 //!
-//! What is written leaves as few records as it can be, all at once. What the socket does not take is kept, and counts as
-//! written only when it has left: until then the writer comes again with the same bytes, as to a socket that is full.
+//! A write is encrypted into as few records as possible and sent in one call. If the socket is full, the rest is
+//! buffered and the write returns `WouldBlock`. The caller retries with the same bytes, which count as written only
+//! once they have been sent.
 
 #[cfg(test)]
 mod tests;
@@ -26,34 +26,34 @@ use rustls::{ClientConfig, CommonState, Error, ServerConfig};
 
 use crate::Names;
 
-/// Bytes that are sealed at a time: four whole records.
+/// Maximum plaintext bytes per write: four full records.
 const AT_ONCE: usize = 64 * 1024;
-/// What they may grow by: the frame of each record, and a word about new keys before them.
+/// Extra space for record framing and a preceding key update.
 const GROWTH: usize = 1024;
 
 thread_local! {
-    /// Where records are received, and where they are made: idle connections hold no memory for that.
+    /// Per-thread record buffers, so that idle connections need none.
     static INCOMING: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
     static OUTGOING: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
-    /// What is to be sealed, if it stands in several places.
+    /// Contiguous copy of the plaintext of a vectored write.
     static GATHERED: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// See the module.
+/// One endpoint of a TLS connection.
 pub struct Session {
     end: End,
-    /// The beginning of a record, whose rest has not come.
+    /// A partially received record.
     records: Vec<u8>,
-    /// Opened and not read yet.
+    /// Decrypted bytes that have not been read.
     heard: Vec<u8>,
-    /// Records that the socket has not taken, but for the first `sent` bytes.
+    /// Outgoing records, of which the first `sent` bytes have been sent.
     unsent: Vec<u8>,
     sent: usize,
-    /// Bytes that were written and are in `unsent`.
+    /// Plaintext bytes that are already encrypted but not yet reported as written.
     promised: usize,
-    /// The peer has said that nothing more will come.
+    /// The peer sent `close_notify`.
     has_ended: bool,
-    /// Nothing can be made of what has come; the peer has an alert.
+    /// A fatal TLS error occurred, and an alert was queued.
     has_failed: bool,
 }
 
@@ -62,25 +62,25 @@ enum End {
     Dialled(UnbufferedClientConnection),
 }
 
-/// What a look at records has brought about.
+/// The state of the connection after processing records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Received {
-    /// More is needed.
+    /// More records may follow.
     Nothing,
-    /// The peer will say nothing more.
+    /// The peer closed its side.
     End,
 }
 
-/// What is to be said once everything received is dealt with.
+/// The output to produce after processing incoming records.
 enum Output<'a> {
     Nothing,
-    /// These bytes, sealed into this room.
+    /// Plaintext, and the buffer to encrypt it into.
     Bytes(&'a [u8], &'a mut [u8]),
-    /// That nothing more will follow.
+    /// A `close_notify` alert, written into this buffer.
     CloseNotify(&'a mut [u8]),
 }
 
-/// What is common to both ends.
+/// Abstracts over rustls server and client connections.
 trait Endpoint {
     type Data;
 
@@ -110,16 +110,16 @@ impl Endpoint for UnbufferedClientConnection {
     }
 }
 
-/// Where things go.
+/// Destinations for the results of processing records.
 struct Sinks<'a> {
-    /// Answers of the protocol itself.
+    /// Outgoing handshake messages and alerts.
     answers: &'a mut Vec<u8>,
-    /// Hears what the peer says.
+    /// Receives decrypted application data.
     hear: &'a mut dyn FnMut(&[u8]),
 }
 
-/// Deals with all whole records, then says `output`. Returns the bytes of `records` that are done with, and how many were made of
-/// the output.
+/// Processes all complete records, then encrypts `output`. Returns the bytes consumed from `records` and the bytes of
+/// output produced.
 fn process_records<C: Endpoint>(
     end: &mut C,
     records: &mut [u8],
@@ -147,7 +147,7 @@ fn process_records<C: Endpoint>(
                 }
             }
             ConnectionState::EncodeTlsData(data) => encode(data, sinks.answers),
-            // Whoever sends anything sends the answers first.
+            // Every send path flushes queued protocol records first.
             ConnectionState::TransmitTlsData(data) => data.done(),
             ConnectionState::PeerClosed => received = Received::End,
             ConnectionState::WriteTraffic(mut traffic) => {
@@ -169,7 +169,7 @@ fn process_records<C: Endpoint>(
     }
 }
 
-/// After an error: the next answer that is left to be sent, or something that nobody will read; false = neither.
+/// After an error, queues the next outgoing record or discards unread data. Returns false if there was neither.
 fn take_answer<C: Endpoint>(end: &mut C, answers: &mut Vec<u8>) -> bool {
     match end.process(&mut []).state {
         Ok(ConnectionState::EncodeTlsData(data)) => encode(data, answers),
@@ -193,7 +193,7 @@ impl Session {
         UnbufferedServerConnection::new(config).map(|end| Session::at(End::Accepted(end)))
     }
 
-    /// A host whose name no certificate could have is none that is sent.
+    /// Creates a client session. Sends no SNI if `host` is not a valid server name.
     pub(crate) fn dial(config: Arc<ClientConfig>, host: &str) -> Result<Self, Error> {
         let name = ServerName::try_from(host.to_owned());
         let name = name.unwrap_or(ServerName::from(Ipv4Addr::UNSPECIFIED));
@@ -220,18 +220,18 @@ impl Session {
         }
     }
 
-    /// That of the peer, if it has shown one.
+    /// Returns the peer's certificate, if it presented one.
     pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
         self.state().peer_certificates()?.first()
     }
 
-    /// Whom the certificate of the peer names.
+    /// Returns the names in the peer's certificate.
     pub fn names(&self) -> Names {
         self.certificate().map(Names::of).unwrap_or_default()
     }
 
-    /// Deals with `records` and what was left over before; `take` says how many of the bytes that it is given have found a place,
-    /// all others are kept for later. Then `output`.
+    /// Decrypts `records`, then encrypts `output`. `take` returns how many plaintext bytes it consumed; the rest are
+    /// buffered.
     fn process_records(
         &mut self,
         records: &mut [u8],
@@ -264,7 +264,7 @@ impl Session {
         (used, outcome.map(|(_, made)| made))
     }
 
-    /// After an error the peer is to be told of it, and nothing else may be asked of the session.
+    /// Marks the session as failed and queues the alert for the peer.
     fn queue_alert(&mut self) {
         self.has_failed = true;
         while self.state().wants_write() {
@@ -278,25 +278,25 @@ impl Session {
         }
     }
 
-    /// Goes on with the handshake as far as what was received reaches; true = it is over. Before more is received,
-    /// [`Session::answers`] must leave, after an error too.
+    /// Advances the handshake and returns whether it is complete. The caller must send [`Session::take_outgoing`]
+    /// before receiving more, and also after an error.
     ///
     /// # Errors
-    /// Why there can be no connection.
+    /// Fails if the handshake fails.
     pub fn greet(&mut self, received: &[u8]) -> Result<bool, Error> {
         self.receive(received)?;
         Ok(!self.state().is_handshaking())
     }
 
-    /// What the peer is to be told; it is not told twice.
+    /// Removes and returns the records queued for the peer.
     pub fn answers(&mut self) -> Vec<u8> {
         mem::take(&mut self.unsent)
     }
 
-    /// Takes records that have come some other way than by [`Session::read`].
+    /// Processes records that were received outside [`Session::read`].
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// Fails if a record is invalid.
     pub fn receive(&mut self, received: &[u8]) -> Result<(), Error> {
         let mut records = mem::take(&mut self.records);
         records.extend_from_slice(received);
@@ -306,16 +306,16 @@ impl Session {
         outcome.map(|_| ())
     }
 
-    /// What was opened and not read yet; it is not read again.
+    /// Removes and returns the buffered plaintext.
     pub fn heard(&mut self) -> Vec<u8> {
         mem::take(&mut self.heard)
     }
 
-    /// Reads: `take` says how many of the bytes that it is given have found a place; `receive` appends records that have come.
-    /// Returns how many bytes were taken; 0 = the peer says nothing more.
+    /// Reads plaintext. `receive` appends incoming records, and `take` returns how many plaintext bytes it consumed.
+    /// Returns the total consumed, or 0 at EOF.
     ///
     /// # Errors
-    /// That of `receive`, or what is wrong with the records.
+    /// Fails if `receive` fails or a record is invalid.
     pub fn read(
         &mut self,
         mut take: impl FnMut(&[u8]) -> usize,
@@ -371,10 +371,11 @@ impl Session {
         Poll::Ready(Ok(0))
     }
 
-    /// Writes some of `bytes`; returns how many have left. `send` says how many the socket has taken.
+    /// Encrypts and sends a prefix of `bytes`, and returns its length. `send` returns how many bytes the socket
+    /// accepted.
     ///
     /// # Errors
-    /// `WouldBlock`: the socket is full; the next call must begin with the same bytes. Else the connection is broken.
+    /// After `WouldBlock`, the next call must start with the same bytes. Any other error is fatal.
     pub fn write(
         &mut self,
         bytes: &[u8],
@@ -397,10 +398,10 @@ impl Session {
         outcome
     }
 
-    /// The same for bytes that stand in several places: records begin anew for none of them.
+    /// Vectored form of [`Session::write`]. Coalesces the parts so that they share records.
     ///
     /// # Errors
-    /// As [`Session::write`].
+    /// See [`Session::write`].
     pub fn write_parts(
         &mut self,
         parts: &[IoSlice<'_>],
@@ -428,7 +429,7 @@ impl Session {
     ) -> io::Result<usize> {
         let made = self.seal(|room| Output::Bytes(bytes, room), room)?;
         let mut sent = 0;
-        // An answer of the protocol may have come before.
+        // Queued protocol records must be sent first.
         if self.unsent.is_empty() {
             sent = match send(&room[..made]) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => 0,
@@ -456,17 +457,17 @@ impl Session {
         outcome.map_err(|error| io::Error::new(ErrorKind::BrokenPipe, error))
     }
 
-    /// Whether something waits to be sent that nobody has written: [`Session::flush`] sends it. Where something was written too,
-    /// the writer comes again.
+    /// Returns whether protocol records need a [`Session::flush`]. False while a write is pending, because its retry
+    /// sends them.
     #[inline]
     pub fn has_answers(&self) -> bool {
         !self.unsent.is_empty() && self.promised == 0
     }
 
-    /// Sends what waits.
+    /// Sends the queued records.
     ///
     /// # Errors
-    /// That of `send`; `WouldBlock`: not everything has left.
+    /// Returns the error from `send`. `WouldBlock` means that some remain.
     pub fn flush(&mut self, mut send: impl FnMut(&[u8]) -> io::Result<usize>) -> io::Result<()> {
         while self.sent < self.unsent.len() {
             match send(&self.unsent[self.sent..])? {
@@ -480,7 +481,7 @@ impl Session {
         Ok(())
     }
 
-    /// Tells the peer that nothing more will come, if the socket takes it at once.
+    /// Sends `close_notify` if that is possible without blocking.
     pub fn close(&mut self, mut send: impl FnMut(&[u8]) -> io::Result<usize>) {
         let is_over = self.has_failed || self.state().is_handshaking();
         if self.flush(&mut send).is_err() || is_over {
@@ -488,7 +489,7 @@ impl Session {
         }
         let mut room = [0; 256];
         if let Ok(made) = self.seal(Output::CloseNotify, &mut room) {
-            // Whoever does not hear it sees the connection end.
+            // Best effort: the peer sees the connection close anyway.
             let _ = self.flush(&mut send).and_then(|()| send(&room[..made]));
         }
     }

@@ -1,9 +1,9 @@
-//! A table entry without its handlers.
+//! Conversion of a table entry to a handler-free description.
 
 use crate::{Command, Description, Run};
 
 impl<H: Copy> Command<H> {
-    /// The descriptions of its subcommands are never freed.
+    /// Returns a copy without handlers. Leaks the subcommand descriptions.
     pub(super) fn description(&self) -> Description {
         let subcommands =
             || Vec::from_iter(self.subcommands().iter().map(Command::description)).leak();

@@ -1,10 +1,10 @@
-//! What requests are refused with before a handler sees them.
+//! Errors that reject a request before its handler runs.
 
 use almandine_protocol::before_nul;
 
 use crate::{Args, Command, Fault};
 
-/// Whether `command` takes this many arguments, its name included.
+/// Checks the argument count, which includes the command name.
 #[inline]
 pub fn check_arity<H: Copy>(command: &Command<H>, arguments: usize) -> Result<(), Fault> {
     let wanted = command.arity.unsigned_abs() as usize;
@@ -19,7 +19,7 @@ pub fn check_arity<H: Copy>(command: &Command<H>, arguments: usize) -> Result<()
     }
 }
 
-/// RESP2 cannot tell a message from a reply.
+/// Returns the error for a command that is not allowed in RESP2 subscriber mode.
 #[cold]
 pub fn not_for_subscribers(name: &str) -> Fault {
     Fault::text(format!(
@@ -27,10 +27,10 @@ pub fn not_for_subscribers(name: &str) -> Fault {
     ))
 }
 
-/// How many bytes of the request an error about an unknown name repeats.
+/// Maximum number of request bytes quoted in an unknown-command error.
 const QUOTED_MAX: usize = 128;
 
-/// The error for a name that nobody has.
+/// Returns the "unknown command" error.
 #[cold]
 pub fn unknown_command(args: Args<'_>) -> Fault {
     let name = quoted(args.get(0).unwrap_or_default(), QUOTED_MAX);
@@ -51,7 +51,7 @@ pub fn unknown_command(args: Args<'_>) -> Fault {
     Fault::quoting("ERR unknown command '", &quoted, "")
 }
 
-/// The error for a name that a container does not have.
+/// Returns the "unknown subcommand" error.
 #[cold]
 pub fn unknown_subcommand(container: &[u8], name: &[u8]) -> Fault {
     let container = container.to_ascii_uppercase();
@@ -59,7 +59,7 @@ pub fn unknown_subcommand(container: &[u8], name: &[u8]) -> Fault {
     Fault::quoting("ERR unknown subcommand '", &quoted, " HELP.")
 }
 
-/// A subcommand with a number of arguments that only its handler can refuse.
+/// Returns the error for a subcommand whose handler rejects the argument count.
 pub fn wrong_subcommand_syntax(args: Args<'_>) -> Fault {
     let word =
         |i: usize| String::from_utf8_lossy(quoted(args.get(i).unwrap_or_default(), QUOTED_MAX));
@@ -70,7 +70,7 @@ pub fn wrong_subcommand_syntax(args: Args<'_>) -> Fault {
     ))
 }
 
-/// At most `room` bytes, up to the first NUL: Redis prints these with C's `%.*s`.
+/// Truncates `arg` to `max_len` bytes or at the first NUL, like the `%.*s` that Redis uses.
 fn quoted(arg: &[u8], room: usize) -> &[u8] {
     before_nul(&arg[..arg.len().min(room)])
 }

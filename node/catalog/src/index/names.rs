@@ -1,12 +1,12 @@
-//! Names as machine words in lower case, in a hash table.
+//! A hash table of command names, keyed by lowercase 64-bit words.
 
 use super::{CommandId, Entry};
 use crate::Description;
 
-/// Longest name that may be looked up; longer ones belong to nobody.
+/// Maximum length of a command name, in bytes.
 const NAME_MAX: usize = 32;
 
-/// An open hash from names in lower case to numbers, a quarter full at most.
+/// An open-addressing map from name to ID, with a load factor of at most 25%.
 pub(super) struct Names {
     slots: Box<[Slot]>,
     shift: u32,
@@ -16,9 +16,9 @@ pub(super) struct Names {
 struct Slot {
     /// The first eight bytes, zero padded.
     head: u64,
-    /// The last eight bytes (overlapping with `head` in a short name); 0 up to eight bytes.
+    /// The last eight bytes (possibly overlapping `head`), or 0 if the name fits in `head`.
     tail: u64,
-    /// 0 = empty slot: no name is empty.
+    /// Name length; 0 marks an empty slot.
     length: u8,
     id: CommandId,
 }
@@ -52,7 +52,7 @@ impl Names {
         Names { slots, shift }
     }
 
-    /// The number of a name of up to eight bytes, read as a word and zero padded, if it stands where it is sought first.
+    /// Looks up a zero-padded name of up to eight bytes. Probes only its home slot.
     #[inline]
     pub(super) fn find_word(&self, word: u64, length: u32) -> Option<CommandId> {
         let head = lower(word);
@@ -74,7 +74,7 @@ impl Names {
                 return None;
             }
             if slot.head == head && slot.tail == tail && usize::from(slot.length) == name.len() {
-                // Both words cover a name of up to sixteen bytes; the middle of a longer one is compared.
+                // `head` and `tail` cover up to 16 bytes; longer names need a full comparison.
                 let same = name.len() <= 16 || ends_with(entries[slot.id.index()].command, name);
                 return same.then_some(slot.id);
             }
@@ -83,7 +83,7 @@ impl Names {
     }
 }
 
-/// Whether the full name of `command` ends with `name`, which is how a subcommand's does after the bar.
+/// Returns whether the command's full name ends with `name`, which also matches a subcommand's short name.
 fn ends_with(command: &Description, name: &[u8]) -> bool {
     let full = command.name.as_bytes();
     let own = &full[full.len().saturating_sub(name.len())..];
@@ -92,11 +92,11 @@ fn ends_with(command: &Description, name: &[u8]) -> bool {
 
 #[inline]
 fn place(head: u64, tail: u64, shift: u32) -> usize {
-    // Fibonacci hashing: the upper bits of a product with an odd constant of the golden ratio.
+    // Fibonacci hashing.
     ((head ^ tail.rotate_left(29)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> shift) as usize
 }
 
-/// First and last eight bytes of a name in lower case, see [`Slot`].
+/// Returns the lowercase `head` and `tail` of a name; see [`Slot`].
 #[inline]
 fn words(name: &[u8]) -> (u64, u64) {
     if let (Some(head), Some(tail)) = (name.first_chunk::<8>(), name.last_chunk::<8>()) {
@@ -109,7 +109,7 @@ fn words(name: &[u8]) -> (u64, u64) {
     (lower(short_word(name)), 0)
 }
 
-/// Up to seven bytes as a word, in two overlapping reads.
+/// Loads up to seven bytes into a word using overlapping reads.
 #[inline]
 fn short_word(name: &[u8]) -> u64 {
     let length = name.len();
@@ -125,12 +125,12 @@ fn short_word(name: &[u8]) -> u64 {
     }
 }
 
-/// Lower case of eight ASCII bytes at once; other bytes stay as they are.
+/// Converts eight bytes to ASCII lowercase in parallel.
 #[inline]
 fn lower(word: u64) -> u64 {
     const ONES: u64 = 0x0101_0101_0101_0101;
     let low = word & (0x7f * ONES);
-    // The high bit of a byte says: at least 'A'; above 'Z'; not ASCII.
+    // Each byte's high bit means >= 'A' in `from_a`, > 'Z' in `above_z` and non-ASCII in `word`.
     let from_a = low + (0x80 - b'A' as u64) * ONES;
     let above_z = low + (0x7f - b'Z' as u64) * ONES;
     let upper = (from_a ^ above_z) & !word & (0x80 * ONES);

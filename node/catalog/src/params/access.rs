@@ -1,4 +1,4 @@
-//! Passwords. They are kept and compared as their SHA-256, and nothing prints them but lists of users.
+//! Password hashing. Passwords are stored and compared as SHA-256 digests, which appear only in ACL user listings.
 
 use std::fmt;
 
@@ -12,12 +12,12 @@ use crate::params::{ParamError, Params};
 pub struct PasswordHash([u8; 32]);
 
 impl PasswordHash {
-    /// That of this password.
+    /// Hashes a password.
     pub fn of(password: &[u8]) -> Self {
         PasswordHash(Sha256::digest(password).into())
     }
 
-    /// Reads 64 hex digits in lower case; nothing else is one.
+    /// Parses exactly 64 lowercase hex digits.
     pub fn read(hex: &[u8]) -> Option<Self> {
         let digit = |byte: u8| match byte {
             b'0'..=b'9' => Some(byte - b'0'),
@@ -35,7 +35,7 @@ impl PasswordHash {
         Some(PasswordHash(hash))
     }
 
-    /// Whether both are of one password, in a time that does not tell where the first difference is.
+    /// Compares two hashes in constant time.
     pub fn is_same(&self, other: &PasswordHash) -> bool {
         let pairs = self.0.iter().zip(&other.0);
         let differences = pairs.fold(0, |sum, (a, b)| sum | (a ^ b));
@@ -43,7 +43,7 @@ impl PasswordHash {
     }
 }
 
-/// The SHA-256 of any text, as 64 hex digits.
+/// Returns the SHA-256 of `text` as 64 hex digits.
 pub fn sha256_hex(text: &[u8]) -> String {
     PasswordHash::of(text).to_string()
 }
@@ -61,7 +61,7 @@ impl fmt::Debug for PasswordHash {
 }
 
 impl Params {
-    /// The password that `requirepass` or `requirepass-sha256` demands of the default user.
+    /// Returns the default user's password hash, from `requirepass` or else `requirepass-sha256`.
     pub fn default_password(&self) -> Option<PasswordHash> {
         match self.requirepass.is_empty() {
             false => Some(PasswordHash::of(self.requirepass.as_bytes())),
@@ -70,7 +70,7 @@ impl Params {
     }
 }
 
-/// The SHA-256 of a password as ACL lists print it; nothing = none.
+/// A hex SHA-256 password hash, or empty for no password.
 pub(super) struct Sha256Hex;
 
 impl Kind for Sha256Hex {

@@ -1,4 +1,4 @@
-//! The syntax of configuration files: one `name word...` a line, quotes, comments, `include`.
+//! Config file syntax: one `name argument...` per line, with quoting, comments and `include`.
 
 use std::fmt;
 use std::fs::File;
@@ -10,41 +10,41 @@ use almandine_storage::glob;
 
 use crate::params::text::{column, decoded, lines};
 
-/// Bytes of a configuration file; more is taken for a mistake (a device, a log).
+/// Maximum file size in bytes. Anything larger is probably a device or a log.
 const MAX_FILE: u64 = 16 << 20;
-/// Files that include each other; more is taken for a circle.
+/// Maximum include depth, which catches cycles.
 const MAX_DEPTH: usize = 16;
-/// Files read in all: a circle of patterns grows faster than it gets deep.
+/// Maximum number of included files. A cycle of glob patterns fans out long before it reaches the depth limit.
 const MAX_FILES: usize = 1000;
 
-/// A line that says something.
+/// A parsed config line that is neither blank nor a comment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Directive {
-    /// Where it stands.
+    /// Source location, for error messages.
     pub place: Place,
-    /// The first word, as it was written.
+    /// The directive name in its original case.
     pub name: Vec<u8>,
-    /// The rest.
+    /// The arguments.
     pub words: Vec<Vec<u8>>,
 }
 
-/// A line of a file.
+/// The location and text of a config line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     /// `None` for the file named on the command line; an included file otherwise.
     pub included: Option<PathBuf>,
-    /// Counted from 1.
+    /// One-based line number.
     pub line: usize,
-    /// The whole line, without blanks at its ends.
+    /// The line with surrounding whitespace trimmed.
     pub text: Vec<u8>,
 }
 
-/// Why a configuration file cannot be used.
+/// An error while loading a config file.
 #[derive(Debug)]
 pub enum ConfError {
-    /// It cannot be read.
+    /// The file cannot be read.
     Unreadable(PathBuf, io::Error),
-    /// A line is wrong, and why.
+    /// An invalid line, and the reason.
     Line(Place, String),
 }
 
@@ -78,7 +78,7 @@ impl fmt::Display for ConfError {
 
 impl std::error::Error for ConfError {}
 
-/// A line for people: not a megabyte of it, and no control characters.
+/// Displays a line truncated and with control characters escaped.
 struct Shortened<'a>(&'a [u8]);
 
 impl fmt::Display for Shortened<'_> {
@@ -98,27 +98,27 @@ impl fmt::Display for Shortened<'_> {
     }
 }
 
-/// The directives of the file at `path` and of those it includes, in order.
+/// Parses the file at `path`, expanding includes in order.
 ///
 /// # Errors
-/// A file that cannot be read, quotes that do not close, includes without end.
+/// Fails on unreadable files, unbalanced quotes and include cycles.
 pub fn read_file(path: &Path) -> Result<Vec<Directive>, ConfError> {
     directives(&read_text(path)?)
 }
 
-/// The directives of standard input.
+/// Parses directives from standard input.
 ///
 /// # Errors
-/// As [`read_file`].
+/// See [`read_file`].
 pub fn read_stdin() -> Result<Vec<Directive>, ConfError> {
     let text = read_bounded(io::stdin().lock());
     directives(&text.map_err(|error| ConfError::Unreadable("-".into(), error))?)
 }
 
-/// The directives of a text and of the files it includes.
+/// Parses `text`, expanding includes in order.
 ///
 /// # Errors
-/// As [`read_file`].
+/// See [`read_file`].
 pub fn directives(text: &[u8]) -> Result<Vec<Directive>, ConfError> {
     let mut reader = Reader::default();
     reader.text(text, None, 0)?;
@@ -191,7 +191,7 @@ impl Reader {
     }
 }
 
-/// The files that an `include` means: itself, or those of its directory that match, by name. None is fine for a pattern.
+/// Expands a glob in the last path component to a sorted, possibly empty list. A plain path is returned unchanged.
 fn expand(pattern: &[u8]) -> Vec<PathBuf> {
     let path = PathBuf::from(String::from_utf8_lossy(pattern).into_owned());
     let name = path
@@ -221,10 +221,10 @@ fn read_text(path: &Path) -> Result<Vec<u8>, ConfError> {
     read_whole(path).map_err(|error| ConfError::Unreadable(path.to_path_buf(), error))
 }
 
-/// The bytes of a file that people write.
+/// Reads a config or ACL file into memory.
 ///
 /// # Errors
-/// It cannot be read, or is so large that it is another one.
+/// Fails if the file is unreadable or exceeds the size limit.
 pub fn read_whole(path: &Path) -> io::Result<Vec<u8>> {
     read_bounded(File::open(path)?)
 }
@@ -240,10 +240,10 @@ fn read_bounded(source: impl Read) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Cuts a line into words. Words stand between blanks; `"a b\x41\n"` and `'a b'` are one.
+/// Splits a line at whitespace. Quoted strings such as `"a b\x41\n"` and `'a b'` are single words.
 ///
 /// # Errors
-/// How many bytes precede a quote that does not close, or whose word goes on behind its end.
+/// Returns the byte offset of a quoted string that is unterminated or not followed by whitespace.
 pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, usize> {
     let is_blank = |byte: u8| byte.is_ascii_whitespace() || byte == 0 || byte == 0x0b;
     let (mut words, mut i) = (Vec::new(), 0);

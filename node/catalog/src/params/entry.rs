@@ -1,4 +1,4 @@
-//! The vocabulary of the table, and the macro that makes the struct and the table from one list.
+//! The parameter entry type, and the macro that generates `Params` and `TABLE` from one list.
 
 use std::fmt;
 
@@ -7,25 +7,25 @@ use crate::params::{ParamError, Params};
 
 /// One parameter. Flags, the configuration file, CONFIG GET/SET/REWRITE and the manual read this entry.
 pub struct Param {
-    /// As CONFIG GET prints it.
+    /// The canonical name, as CONFIG GET prints it.
     pub name: &'static str,
-    /// Other names for it in Redis and Valkey.
+    /// Alternative names used by Redis and Valkey.
     pub aliases: &'static [&'static str],
-    /// Other names for it on the command line: Garnet's.
+    /// Command-line aliases for compatibility with Garnet.
     pub flags: &'static [&'static str],
-    /// The heading under which people find it.
+    /// The heading in `--help` and the manual.
     pub section: &'static str,
-    /// The value when nobody says otherwise, as text.
+    /// The default value, as text.
     pub default: &'static str,
-    /// When it may be changed.
+    /// When the value may be changed.
     pub change: Change,
-    /// What it does in this version.
+    /// Whether the parameter is implemented, ignored or rejected.
     pub effect: Effect,
-    /// One line for people.
+    /// The description in `--help` and the manual.
     pub doc: &'static str,
-    /// Whether the value is not to be shown in logs.
+    /// Whether the value is redacted in logs.
     pub is_secret: bool,
-    /// What the flag means without a value; none = it needs one.
+    /// The value implied by a bare flag, or `None` if a value is required.
     pub alone: Option<&'static str>,
     pub(super) print: fn(&Params, &mut Vec<u8>),
     pub(super) print_source: fn(&Params, &mut Vec<u8>),
@@ -45,36 +45,37 @@ pub enum Change {
     Protected,
 }
 
-/// What a parameter does in this version.
+/// The level of support for a parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// What it says.
+    /// Behaves as documented.
     Works,
-    /// Accepted, kept and printed, because tools set it; nothing follows from it, for this reason.
+    /// Accepted and reported for compatibility, but ignored for the given reason.
     Inert(&'static str),
-    /// A value other than the default is refused, for this reason: to accept it would mislead.
+    /// Non-default values are rejected with the given reason, because ignoring them would be misleading.
     Refused(&'static str),
 }
 
 impl Param {
-    /// The value as CONFIG GET prints it.
+    /// Returns the value as CONFIG GET prints it.
     pub fn get(&self, params: &Params) -> Vec<u8> {
         let mut text = Vec::new();
         (self.print)(params, &mut text);
         text
     }
 
-    /// The text that sets the value again. Unlike that of [`Param::get`], it differs whenever the values do.
+    /// Returns the value in config file form. Unlike [`Param::get`], this is lossless.
     pub fn source(&self, params: &Params) -> Vec<u8> {
         let mut text = Vec::new();
         (self.print_source)(params, &mut text);
         text
     }
 
-    /// Sets the value. A single argument of several words is cut at its blanks, as Redis does; an empty one holds none.
+    /// Sets the value. As in Redis, a single argument to a multi-word parameter is split at spaces, and an empty one
+    /// means no words.
     ///
     /// # Errors
-    /// Why the value is not taken; `params` may then be half changed in this one parameter.
+    /// Fails if the value is rejected, possibly leaving this parameter partly updated.
     pub fn set(&self, params: &mut Params, words: &[&[u8]]) -> Result<(), ParamError> {
         match words {
             [word] if self.several_words => (self.read)(params, &cut(word))?,
@@ -86,22 +87,22 @@ impl Param {
         }
     }
 
-    /// Whether the value is the default.
+    /// Returns whether the value is the default.
     pub fn is_default(&self, params: &Params) -> bool {
         self.source(params) == self.default.as_bytes()
     }
 
-    /// Whether several words make its value.
+    /// Returns whether the value consists of multiple words.
     pub fn takes_several_words(&self) -> bool {
         self.several_words
     }
 
-    /// What may be written, for people.
+    /// Describes the accepted values for help output.
     pub fn synopsis(&self) -> String {
         (self.synopsis)()
     }
 
-    /// The name and the aliases.
+    /// Iterates over the name and its aliases.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         std::iter::once(self.name).chain(self.aliases.iter().copied())
     }
@@ -113,7 +114,7 @@ impl fmt::Debug for Param {
     }
 }
 
-/// The words of a value.
+/// Splits a value at spaces. An empty value has no words.
 fn cut(text: &[u8]) -> Vec<&[u8]> {
     let words = text.split(|byte| *byte == b' ');
     words
@@ -121,7 +122,7 @@ fn cut(text: &[u8]) -> Vec<&[u8]> {
         .collect()
 }
 
-/// The default of a field. The table is ours: a default that its own kind refuses cannot pass the tests.
+/// Parses a default value. Panics if it is invalid, which any test would catch.
 pub(super) fn default_of<K: Kind>(kind: &K, text: &str) -> K::Value {
     let mut value = K::Value::default();
     let words = if K::SEVERAL_WORDS {
@@ -150,7 +151,7 @@ pub(super) const fn alone<K: Kind>(_: &K) -> Option<&'static str> {
     K::ALONE
 }
 
-/// The name of a field as people write it: dashes for underscores.
+/// Converts a field name to a parameter name by replacing underscores with dashes.
 pub(super) const fn dashed<const N: usize>(field: &str) -> [u8; N] {
     let mut name = [0; N];
     let mut i = 0;
@@ -164,13 +165,13 @@ pub(super) const fn dashed<const N: usize>(field: &str) -> [u8; N] {
     name
 }
 
-/// From lines `field | "alias" ~ "flag": Type = "default", kind, when it changes, what it does, "doc";` under headings, makes the
-/// struct [`Params`] and the static `TABLE`.
+/// Generates [`Params`] and `TABLE` from sections of lines of the form `field | "alias" ~ "flag": Type = "default",
+/// kind, change, effect, "doc";`.
 macro_rules! parameters {
     ($($section:literal {
         $($field:ident $(| $alias:literal)* $(~ $flag:literal)*: $type:ty = $default:literal, $kind:expr, $change:ident, $effect:expr, $doc:literal;)*
     })*) => {
-        /// The parameters of a node, each with the type in which the node reads it.
+        /// The typed values of all parameters.
         #[derive(Debug, Clone, PartialEq)]
         pub struct Params {
             $($(
@@ -187,7 +188,7 @@ macro_rules! parameters {
             }
         }
 
-        /// Every parameter, grouped by headings.
+        /// All parameters, in section order.
         pub static TABLE: &[$crate::params::Param] = &[
             $($($crate::params::Param {
                 name: {
@@ -221,7 +222,7 @@ macro_rules! parameters {
                 print_source: |params, out| $crate::params::kind::Kind::print_source(&$kind, &params.$field, out),
                 read: |params, words| $crate::params::kind::Kind::read(&$kind, words, &mut params.$field),
                 synopsis: || {
-                    // The type of the number follows from the field's.
+                    // Infers the kind's integer type from the field type.
                     fn of<K: $crate::params::kind::Kind<Value = $type>>(kind: &K) -> String {
                         kind.synopsis()
                     }

@@ -1,14 +1,14 @@
-//! The name of a replication group, and whether a node is of one.
+//! The `replication-group` parameter.
 
 use crate::params::kind::Kind;
 use crate::params::{ParamError, Params};
 
-/// What a group is called if nobody says otherwise: clients of Redis Sentinel ask for this name by habit.
+/// The default group name, which is the conventional one among Sentinel clients.
 pub const DEFAULT: &str = "mymaster";
-/// Bytes of the longest name.
+/// Maximum name length in bytes.
 const LENGTH_MAX: usize = 64;
 
-/// The name of a group, or nothing: the node is of none.
+/// A group name, or empty if the node is not in a group.
 pub struct GroupName;
 
 impl Kind for GroupName {
@@ -21,7 +21,7 @@ impl Kind for GroupName {
             [name] => name,
             _ => return Err(ParamError::WORD_COUNT),
         };
-        // Clients find it in lists that are cut at blanks and commas.
+        // The name appears in lists that clients split at spaces and commas.
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.".contains(byte);
         let name = std::str::from_utf8(name).ok();
         let name = name.filter(|name| name.bytes().all(|byte| is_plain(&byte)));
@@ -43,12 +43,12 @@ impl Kind for GroupName {
 }
 
 impl Params {
-    /// Whether the node is of a replication group.
+    /// Returns whether the node belongs to a replication group.
     pub fn is_in_group(&self) -> bool {
         !self.replication_group.is_empty()
     }
 
-    /// Whether the node agrees with others who leads: in a cluster, or in a replication group.
+    /// Returns whether the node runs Raft, in either a cluster or a replication group.
     pub fn has_peers(&self) -> bool {
         self.cluster_enabled || self.is_in_group()
     }

@@ -1,5 +1,4 @@
-//! What a parameter's value looks like as text: numbers, sizes, words. Parsing and printing of one kind stand together.
-//! Shapes made of several words (`save`, `bind`, ...) are in `shapes.rs`.
+//! Parsing and printing of scalar parameter values. Multi-word values (`save`, `bind`, ...) are in `compound.rs`.
 
 use std::fmt;
 use std::io::Write;
@@ -10,42 +9,42 @@ use almandine_protocol::number;
 
 use crate::params::ParamError;
 
-/// Reads and writes the values of one kind of parameter.
+/// Parses and prints one kind of parameter value.
 pub trait Kind {
-    /// What the node reads.
+    /// The parsed type.
     type Value: Default;
 
-    /// Several words make one value: `bind a b`. In a single argument they are separated by blanks.
+    /// Whether the value has multiple words, as in `bind a b`. Within a single argument they are space-separated.
     const SEVERAL_WORDS: bool = false;
 
-    /// The value is a password or belongs to one: it is not shown in logs.
+    /// Whether the value is a credential that must be redacted in logs.
     const IS_SECRET: bool = false;
 
-    /// What a flag without a value means; none = it needs one.
+    /// The value implied by a bare flag, or `None` if a value is required.
     const ALONE: Option<&'static str> = None;
 
-    /// Sets `slot` to what `words` say.
+    /// Parses `words` into `slot`.
     ///
     /// # Errors
-    /// The reason, in Redis's words; `slot` is then unspecified.
+    /// Returns Redis's message for an invalid value, leaving `slot` unspecified.
     fn read(&self, words: &[&[u8]], slot: &mut Self::Value) -> Result<(), ParamError>;
 
     /// Appends the value as CONFIG GET prints it.
     fn print(&self, value: &Self::Value, out: &mut Vec<u8>);
 
-    /// Appends the value as a configuration file must have it.
+    /// Appends the value in config file form.
     fn print_source(&self, value: &Self::Value, out: &mut Vec<u8>) {
         self.print(value, out);
     }
 
-    /// What may be written, for people: `yes|no`, `0..65535`.
+    /// Describes the accepted values for help output, such as `yes|no` or `0..65535`.
     fn synopsis(&self) -> String;
 
-    /// The value is the default: nobody has said it.
+    /// Marks a value as the default rather than explicitly configured.
     fn forget_who_said_it(_: &mut Self::Value) {}
 }
 
-/// The only word.
+/// Returns the only word, or an error if there is not exactly one.
 fn single<'a>(words: &[&'a [u8]]) -> Result<&'a [u8], ParamError> {
     match words {
         [word] => Ok(word),
@@ -63,7 +62,7 @@ pub struct YesNo;
 
 impl Kind for YesNo {
     type Value = bool;
-    /// As in Garnet.
+    /// A bare boolean flag means `yes`, as in Garnet.
     const ALONE: Option<&'static str> = Some("yes");
 
     fn read(&self, words: &[&[u8]], slot: &mut bool) -> Result<(), ParamError> {
@@ -84,7 +83,7 @@ impl Kind for YesNo {
     }
 }
 
-/// A whole number in a range; `T` holds every number of the range.
+/// An integer in a range, which must fit in `T`.
 pub struct Int<T> {
     min: i64,
     max: i64,
@@ -97,11 +96,11 @@ pub struct Int<T> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Notation {
     Signed,
-    /// Redis words a negative number differently where its own variable has no sign.
+    /// Redis uses a different error for negative values of unsigned parameters.
     Unsigned,
     /// `10mb`; never negative.
     Memory,
-    /// As `Memory`, but Redis's own variable has a sign, which changes the words for a number beyond 63 bits.
+    /// Like `Memory`, but signed in Redis, which changes the error for values above `i64::MAX`.
     SignedMemory,
     Octal,
 }
@@ -117,32 +116,32 @@ impl<T> Int<T> {
         }
     }
 
-    /// From `min` to `max`.
+    /// Accepts `min..=max`.
     pub const fn new(min: i64, max: i64) -> Self {
         Int::with(min, max, Notation::Signed)
     }
 
-    /// From `min` to `max`, of a variable without a sign.
+    /// Accepts `min..=max`, with Redis's errors for unsigned parameters.
     pub const fn unsigned(min: i64, max: i64) -> Self {
         Int::with(min, max, Notation::Unsigned)
     }
 
-    /// Bytes, with units.
+    /// Accepts a byte count with an optional unit.
     pub const fn memory() -> Self {
         Int::with(0, i64::MAX, Notation::Memory)
     }
 
-    /// At least so many bytes, with units.
+    /// Accepts at least `min` bytes, with an optional unit.
     pub const fn memory_from(min: i64) -> Self {
         Int::with(min, i64::MAX, Notation::SignedMemory)
     }
 
-    /// Written with the digits 0 to 7.
+    /// Accepts `min..=max` in octal.
     pub const fn octal(min: i64, max: i64) -> Self {
         Int::with(min, max, Notation::Octal)
     }
 
-    /// Numbers of the range beyond these are taken as these.
+    /// Clamps accepted values to `min..=max`.
     pub const fn clamped(mut self, min: i64, max: i64) -> Self {
         self.clamp = Some((min, max));
         self
@@ -219,8 +218,8 @@ impl<T: TryFrom<i64> + fmt::Display + fmt::Octal + Default> Kind for Int<T> {
     }
 }
 
-/// Bytes written as Redis writes them: digits, then `b`, `k` (1000), `kb` (1024), `m`, `mb`, `g`, `gb` in any case. No
-/// digits mean zero. `None` = not such a text; more than 64 bits = the largest number.
+/// Parses a Redis memory size: digits and an optional case-insensitive unit `b`, `k` (1000), `kb` (1024), `m`, `mb`,
+/// `g` or `gb`. Missing digits mean zero, and overflow saturates. Returns `None` for invalid syntax.
 pub fn memory(word: &[u8]) -> Option<u64> {
     let digits = word.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let (digits, unit) = word.split_at(digits);
@@ -242,17 +241,17 @@ pub fn memory(word: &[u8]) -> Option<u64> {
     Some(number.saturating_mul(factor))
 }
 
-/// Bytes, or a share of `maxmemory`.
+/// A byte count or a percentage of `maxmemory`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemoryOrPercent {
-    /// Bytes; 0 = no limit.
+    /// A byte count; 0 means no limit.
     Bytes(u64),
-    /// Hundredths of `maxmemory`, 1 to 100.
+    /// A percentage of `maxmemory`, from 1 to 100.
     Percent(u8),
 }
 
 impl MemoryOrPercent {
-    /// The bytes, of `maxmemory` if it is a share; none = no limit.
+    /// Returns the limit in bytes, or `None` if unlimited.
     pub fn of(self, maxmemory: u64) -> Option<u64> {
         let bytes = match self {
             MemoryOrPercent::Bytes(bytes) => bytes,
@@ -313,17 +312,17 @@ impl Kind for MemoryShare {
     }
 }
 
-/// A value that is one of a few words.
+/// An enum that is configured by keyword.
 pub trait Words: Copy + Default + PartialEq + 'static {
-    /// Every word, in the order in which errors list them. Of two words for one value the first is printed.
+    /// All keywords, in the order that errors list them. If a value has several, the first is printed.
     const WORDS: &'static [(&'static str, Self)];
 }
 
-/// One of the words of `T`.
+/// Parses one of the keywords of `T`.
 pub struct OneOf<T>(PhantomData<T>);
 
 impl<T> OneOf<T> {
-    /// Any of its words.
+    /// Accepts every keyword of `T`.
     pub const ANY: Self = OneOf(PhantomData);
 }
 
@@ -351,7 +350,7 @@ impl<T: Words> Kind for OneOf<T> {
     }
 }
 
-/// One of these words, kept as a word: nothing reads it yet.
+/// One of a fixed set of keywords, stored as a string.
 pub struct Choice(pub &'static [&'static str]);
 
 impl Kind for Choice {
@@ -392,30 +391,29 @@ impl PartialEq for Bytes {
 impl Eq for Bytes {}
 
 impl Bytes {
-    /// The bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Whether nothing is configured.
+    /// Returns whether the value is empty.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// Whether somebody has said so, be it that nothing is to be configured.
+    /// Returns whether the value was set explicitly, even if to the empty string.
     pub fn is_said(&self) -> bool {
         self.is_said
     }
 }
 
-/// Never the content: these are passwords, and `Debug` ends in logs.
+/// Prints only the length, to keep passwords out of logs.
 impl fmt::Debug for Bytes {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} bytes", self.bytes.len())
     }
 }
 
-/// Any bytes.
+/// Arbitrary bytes, redacted in logs.
 pub struct AnyBytes;
 
 impl Kind for AnyBytes {
@@ -441,7 +439,7 @@ impl Kind for AnyBytes {
     }
 }
 
-/// A text in UTF-8 that passes a check.
+/// A UTF-8 string with a validator.
 pub struct Text(pub fn(&str) -> Result<(), ParamError>);
 
 impl Text {
@@ -449,13 +447,13 @@ impl Text {
     pub const ANY: Text = Text(|_| Ok(()));
     /// A directory that exists.
     pub const DIRECTORY: Text = Text(is_directory);
-    /// What may stand in DNS.
+    /// A DNS host name.
     pub const HOSTNAME: Text = Text(is_hostname);
-    /// Without characters that would break CLUSTER NODES.
+    /// A name without characters that would break CLUSTER NODES output.
     pub const NODE_NAME: Text = Text(is_node_name);
-    /// Names of variables in braces, known ones only.
+    /// A template that uses only known `{variables}`.
     pub const PROCESS_TITLE: Text = Text(is_process_title);
-    /// A collation this server can sort by.
+    /// A supported collation locale.
     pub const LOCALE: Text = Text(is_locale);
 }
 
@@ -482,13 +480,13 @@ impl Kind for Text {
     }
 }
 
-/// A file name without a directory; `what` begins the error.
+/// A file or directory name without a path.
 pub struct FileName {
-    /// The parameter.
+    /// The parameter name, for error messages.
     pub what: &'static str,
     /// `filename` or `dirname`.
     pub noun: &'static str,
-    /// Whether a name is needed.
+    /// Whether an empty name is rejected.
     pub is_required: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Where values come from: default < file < environment < flag.
+//! Merges configuration sources in order of precedence: default < file < environment < flag.
 
 use almandine_protocol::quoting;
 
@@ -10,37 +10,36 @@ use crate::params::orders::{self, AccountKind, Order};
 use crate::params::{Effect, ParamError, Params, TABLE};
 use crate::{CommandNames, Renames};
 
-/// What precedes the name of a parameter in the environment: `ALMANDINE_MAXMEMORY_POLICY`.
+/// Prefix of configuration environment variables, as in `ALMANDINE_MAXMEMORY_POLICY`.
 pub const ENV_PREFIX: &str = "ALMANDINE_";
-/// What to do about a line, a variable or a flag that cannot be obeyed.
+/// Hint appended to errors about unknown or unsupported settings.
 const LEAVE_OUT: &str = "start without it";
 
-/// Parameters being put together, one layer over the other.
+/// Builds the parameters by applying each configuration source over the previous ones.
 #[derive(Debug)]
 pub struct Layers {
     params: Params,
-    /// Words of every `save` of this layer: they add up, and the first replaces those of the layer below.
+    /// Arguments of this layer's `save` directives. They accumulate within a layer and replace those of earlier layers.
     saves: Vec<Vec<u8>>,
     accounts: Vec<Account>,
-    /// The number of the layer.
+    /// Index of the current layer.
     layer: usize,
     renames: Renames,
     notes: Vec<String>,
 }
 
-/// A line `user name rule...` or `role name rule...`. What the rules mean is not known here.
+/// A `user name rule...` or `role name rule...` directive, with unparsed rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
-    /// Which of both.
     pub kind: AccountKind,
     /// The name, then the rules.
     pub words: Vec<Vec<u8>>,
-    /// Where it stands; none = among the flags or in the environment.
+    /// The config file location, or `None` for a flag or environment variable.
     pub place: Option<Place>,
     layer: usize,
 }
 
-/// A parameter of the environment that is unknown or does not take its value.
+/// An environment variable with an unknown parameter name or an invalid value.
 #[derive(Debug, PartialEq, Eq)]
 pub struct EnvError {
     variable: String,
@@ -48,7 +47,7 @@ pub struct EnvError {
 }
 
 impl Layers {
-    /// Only defaults. `commands` are those that `rename-command` may name.
+    /// Starts from the defaults. `commands` resolves the names used in `rename-command`.
     pub fn new(commands: CommandNames) -> Self {
         Layers {
             params: Params::default(),
@@ -60,26 +59,26 @@ impl Layers {
         }
     }
 
-    /// The file at `path`.
+    /// Applies the config file at `path`.
     ///
     /// # Errors
-    /// What cannot be read, the line that is wrong.
+    /// Fails if a file is unreadable or a line is invalid.
     pub fn file(&mut self, path: &Path) -> Result<(), ConfError> {
         self.directives(conf::read_file(path)?)
     }
 
-    /// More lines from standard input.
+    /// Applies configuration from standard input.
     ///
     /// # Errors
-    /// As [`Layers::file`].
+    /// See [`Layers::file`].
     pub fn stdin(&mut self) -> Result<(), ConfError> {
         self.directives(conf::read_stdin()?)
     }
 
-    /// The files that match these patterns, one after the other.
+    /// Applies the files that match `patterns`, in order.
     ///
     /// # Errors
-    /// As [`Layers::file`].
+    /// See [`Layers::file`].
     pub fn include(&mut self, patterns: &[&[u8]]) -> Result<(), ConfError> {
         let mut lines = Vec::new();
         for pattern in patterns {
@@ -90,10 +89,10 @@ impl Layers {
         self.directives(conf::directives(&lines)?)
     }
 
-    /// The lines of a file.
+    /// Applies parsed directives as a new layer.
     ///
     /// # Errors
-    /// The first line that is wrong.
+    /// Reports the first invalid line.
     pub fn directives(&mut self, directives: Vec<Directive>) -> Result<(), ConfError> {
         self.begin_layer();
         for Directive { place, name, words } in directives {
@@ -111,10 +110,10 @@ impl Layers {
         Ok(())
     }
 
-    /// The variables that begin with [`ENV_PREFIX`]. A value is cut into words as a line of a file.
+    /// Applies the variables that start with [`ENV_PREFIX`]. Values are split like config file lines.
     ///
     /// # Errors
-    /// The first variable that is wrong.
+    /// Reports the first invalid variable.
     pub fn environment(
         &mut self,
         variables: impl Iterator<Item = (String, String)>,
@@ -146,7 +145,7 @@ impl Layers {
         Ok(())
     }
 
-    /// Flags begin: what they say replaces what the other layers said.
+    /// Starts the layer of command-line flags.
     pub fn begin_flags(&mut self) {
         self.begin_layer();
     }
@@ -156,28 +155,28 @@ impl Layers {
         self.layer += 1;
     }
 
-    /// One flag, without its dashes.
+    /// Applies one flag. `name` excludes the leading dashes.
     ///
     /// # Errors
-    /// Why it is not taken.
+    /// Returns the reason if the flag is rejected.
     pub fn flag(&mut self, name: &str, words: &[&[u8]]) -> Result<(), String> {
         self.set(name, words)
     }
 
-    /// What `rename-command` has said.
+    /// Returns the accumulated `rename-command` directives.
     pub fn renames(&self) -> &Renames {
         &self.renames
     }
 
-    /// The users and roles that were named, in order.
+    /// Returns the declared users and roles, in order.
     pub fn accounts(&self) -> &[Account] {
         &self.accounts
     }
 
-    /// All layers together, and what the operator should know about them.
+    /// Returns the merged parameters and the warnings to log.
     ///
     /// # Errors
-    /// What does not fit together.
+    /// Fails if parameters conflict.
     pub fn finish(mut self) -> Result<(Params, Vec<String>), ParamError> {
         self.params.resolve()?;
         for (name, why) in self.params.without_effect() {
@@ -214,7 +213,7 @@ impl Layers {
         })
     }
 
-    /// A password that a later layer names is that of the default user, whatever a line of an earlier layer says.
+    /// Makes this layer's password override any `user default` directive from an earlier layer.
     fn overrule_default_user(&mut self) {
         let rules = match self.params.default_password() {
             Some(hash) => ["resetpass".to_owned(), format!("#{hash}")],
@@ -230,7 +229,7 @@ impl Layers {
         }
     }
 
-    /// A later layer may say anew who somebody is; within one that is a mistake.
+    /// Declares a user or role. A later layer may redefine it, but a duplicate within one layer is an error.
     fn add_account(&mut self, kind: AccountKind, words: &[&[u8]]) -> Result<(), String> {
         let Some(name) = words.first() else {
             return Err(ParamError::UNKNOWN.to_string());
@@ -281,14 +280,14 @@ impl fmt::Display for EnvError {
 
 impl std::error::Error for EnvError {}
 
-/// Kubernetes tells a pod about a service called `almandine` in variables that look like ours.
+/// Recognizes the variables that Kubernetes injects for a Service named `almandine`, which share our prefix.
 fn is_service_link(name: &str, value: &str) -> bool {
     name.starts_with("service-")
         || name.starts_with("port-")
         || (name == "port" && (value.starts_with("tcp://") || value.starts_with("udp://")))
 }
 
-/// That there is no such parameter, and what to do.
+/// Formats the error for an unknown parameter, with a suggested fix.
 fn unknown(name: &str) -> String {
     let foreign = name.chars().find(|character| !character.is_ascii());
     match (foreign, closest(name)) {
@@ -305,7 +304,7 @@ fn unknown(name: &str) -> String {
     }
 }
 
-/// The name that a mistyped one may have meant.
+/// Returns the parameter name closest to a misspelled one, if any is close enough.
 pub fn closest(name: &str) -> Option<&'static str> {
     let names = TABLE.iter().flat_map(|param| param.names());
     names
@@ -315,7 +314,7 @@ pub fn closest(name: &str) -> Option<&'static str> {
         .map(|(_, known)| known)
 }
 
-/// Letters to insert, remove, replace or swap with their neighbour.
+/// Returns the edit distance, counting an adjacent transposition as one edit.
 fn distance(left: &str, right: &str) -> usize {
     let (left, right) = (left.as_bytes(), right.as_bytes());
     if left.len().abs_diff(right.len()) > 4 {

@@ -1,16 +1,15 @@
-//! The parameters of a node: one entry each, from which flags, the configuration file, CONFIG and the manual are made.
+//! Configuration parameters. Flags, config file parsing, CONFIG and the manual are all generated from one table.
 //!
 //! ```text
-//!   table.rs    every parameter, one line each
-//!   entry.rs    the vocabulary of a line, and the macro that makes struct and table of them
-//!   kind.rs     numbers, sizes, words: text <-> value        shapes.rs   values of several words
-//!   words.rs    the words that the node acts on              group_name.rs   that of a replication group
-//!   text.rs     files as editors leave them                  conf.rs     their syntax
-//!   orders.rs   lines that are no parameters                 access.rs   who may log in
-//!   layers.rs   default < file < environment < flag          rewrite.rs  CONFIG REWRITE
+//!   table.rs       one line per parameter               entry.rs       entry type and the table macro
+//!   kind.rs        parsing and printing of scalars      compound.rs    multi-word values
+//!   enums.rs       enumerated values                    group_name.rs  replication group names
+//!   text.rs        file encodings and line endings      conf.rs        config file syntax
+//!   directives.rs  directives that are not parameters   password.rs    password hashes
+//!   layers.rs      default < file < environment < flag  rewrite.rs     CONFIG REWRITE
 //! ```
 //!
-//! A value passes through its kind wherever it comes from, so what CONFIG GET prints CONFIG SET takes back.
+//! Every source uses the same parser for a parameter, so CONFIG SET accepts whatever CONFIG GET prints.
 
 mod access;
 pub mod conf;
@@ -49,34 +48,34 @@ pub use crate::params::words::{
     Fsync, IoUring, LogFormat, LogLevel, Permission, Policy, Supervised,
 };
 
-/// From the port of clients to that of nodes, as in Redis.
+/// Offset from the client port to the default cluster bus port, as in Redis.
 pub const BUS_OFFSET: u16 = 10_000;
 
-/// Those that this process may use. To count them takes files of the system: once is enough.
+/// Number of CPUs available to this process. Cached because counting them reads system files.
 static PROCESSORS: LazyLock<usize> =
     LazyLock::new(|| available_parallelism().map_or(1, usize::from));
 
-/// How much memory the stream may take.
+/// Memory limits of the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
-    /// Bytes of the backlog (`repl-backlog-size`).
+    /// Backlog size in bytes (`repl-backlog-size`).
     pub backlog: usize,
-    /// Bytes that are kept for a reader, beyond which it is let go.
+    /// Maximum bytes retained for a lagging reader before it is dropped.
     pub reader: u64,
 }
 
-/// What an appended batch must wait for before its replies leave.
+/// How durable a batch of writes must be before its replies are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Demand {
-    /// Nothing.
+    /// Replies do not wait for the AOF.
     Nothing,
-    /// The system has the bytes: they survive the death of the process.
+    /// Written to the page cache; survives a process crash.
     Written,
-    /// The disk has them: they survive a power loss.
+    /// Fsynced; survives a power loss.
     Synced,
 }
 
-/// Why a value is not taken, in Redis's words; fits after `CONFIG SET failed (...) - `.
+/// The reason that a value was rejected, worded to follow `CONFIG SET failed (...) - `.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParamError(Cow<'static, str>);
 
@@ -92,7 +91,8 @@ pub fn is_host_name(text: &str) -> bool {
 }
 
 impl Params {
-    /// The entry called `name`, in any letter case, and the spelling of the table (an alias is found under its own name).
+    /// Looks up a parameter by name or alias, ignoring case. Also returns the table's spelling of the name that
+    /// matched.
     pub fn find(name: &[u8]) -> Option<(&'static Param, &'static str)> {
         TABLE.iter().find_map(|param| {
             let is_it = |spelling: &&str| spelling.as_bytes().eq_ignore_ascii_case(name);
@@ -103,7 +103,7 @@ impl Params {
     /// Sets one parameter.
     ///
     /// # Errors
-    /// There is none of that name, or it does not take this value.
+    /// Fails if the name is unknown or the value is invalid.
     pub fn set(&mut self, name: &str, words: &[&[u8]]) -> Result<(), ParamError> {
         match Params::find(name.as_bytes()) {
             Some((param, _)) => param.set(self, words),
@@ -111,15 +111,15 @@ impl Params {
         }
     }
 
-    /// One parameter as CONFIG GET prints it; `None` if there is none of that name.
+    /// Returns a value as CONFIG GET prints it, or `None` if the name is unknown.
     pub fn get(&self, name: &str) -> Option<Vec<u8>> {
         Params::find(name.as_bytes()).map(|(param, _)| param.get(self))
     }
 
-    /// Looks at all values together, after every layer has been read; makes `dir` absolute.
+    /// Validates the merged parameters and makes `dir` absolute.
     ///
     /// # Errors
-    /// What does not fit together.
+    /// Fails if parameters conflict or `dir` cannot be resolved.
     pub fn resolve(&mut self) -> Result<(), ParamError> {
         let has_port = self.port != 0 || self.tls_port != 0;
         if !has_port && self.unixsocket.is_empty() {
@@ -202,7 +202,7 @@ impl Params {
         Ok(())
     }
 
-    /// Parameters that somebody has set although nothing follows from them, and why.
+    /// Returns the name of each non-default parameter that has no effect, and the reason.
     pub fn without_effect(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         TABLE.iter().filter_map(|param| match param.effect {
             Effect::Inert(why) if !param.is_default(self) => Some((param.name, why)),
@@ -219,13 +219,13 @@ impl Params {
         })
     }
 
-    /// `cluster-announce-ip`, unless it is empty or an IP address.
+    /// Returns `cluster-announce-ip` unless it is empty or an IP address.
     pub fn announced_name(&self) -> Option<&str> {
         let text = self.cluster_announce_ip.as_str();
         (!text.is_empty() && text.parse::<IpAddr>().is_err()).then_some(text)
     }
 
-    /// Threads that carry connections.
+    /// Returns the number of threads that serve connections.
     pub fn worker_threads(&self) -> usize {
         match self.threads {
             0 => *PROCESSORS,
@@ -233,7 +233,7 @@ impl Params {
         }
     }
 
-    /// Shards of a node of a cluster.
+    /// Returns the number of local shards in cluster mode.
     pub fn shard_count(&self) -> usize {
         match self.shards {
             0 => self.worker_threads(),
@@ -241,7 +241,7 @@ impl Params {
         }
     }
 
-    /// The port of clients from which that between nodes is counted.
+    /// Returns the client port from which the default bus port is derived.
     fn client_port(&self) -> u16 {
         match self.port {
             0 => self.tls_port,
@@ -249,7 +249,7 @@ impl Params {
         }
     }
 
-    /// Port between nodes.
+    /// Returns the cluster bus port.
     pub fn bus_port(&self) -> u16 {
         match self.cluster_port {
             0 => self.client_port().saturating_add(BUS_OFFSET),
@@ -257,13 +257,14 @@ impl Params {
         }
     }
 
-    /// Whether the node needs a certificate. One of a cluster has it ready before it speaks TLS: others may do so already.
+    /// Returns whether certificates must be loaded. A cluster node loads them before it enables TLS itself, because its
+    /// peers may already use TLS.
     pub fn uses_tls(&self) -> bool {
         let is_ready = self.cluster_enabled && !self.tls_cert_file.is_empty();
         self.tls_port != 0 || self.tls_replication || self.tls_cluster || is_ready
     }
 
-    /// What the reply to a write waits for.
+    /// Returns the AOF durability that a write needs before its reply is sent.
     pub fn durability(&self) -> Demand {
         match (self.appendonly, self.appendfsync) {
             (false, _) => Demand::Nothing,
@@ -272,7 +273,7 @@ impl Params {
         }
     }
 
-    /// How much memory the stream may take. A replica may always need as much as the backlog holds anyway.
+    /// Returns the journal's memory limits. The per-replica limit is never below the backlog size.
     pub fn journal_bounds(&self) -> Bounds {
         let backlog = self.repl_backlog_size;
         Bounds {
@@ -284,7 +285,7 @@ impl Params {
         }
     }
 
-    /// How accesses to keys are remembered under the policy in force.
+    /// Returns how key accesses are recorded under the current eviction policy.
     pub fn access(&self, now_ms: i64, dice: u32) -> Access {
         let now_s = u64::try_from(now_ms / 1000).unwrap_or(0);
         match self.maxmemory_policy {
@@ -299,7 +300,7 @@ impl Params {
         }
     }
 
-    /// `rdbcompression`.
+    /// Returns the compression selected by `rdbcompression`.
     pub fn rdb_compression(&self) -> Compression {
         match self.rdbcompression {
             true => Compression::Lzf,
@@ -307,7 +308,7 @@ impl Params {
         }
     }
 
-    /// `rdb-family`.
+    /// Returns the RDB variant selected by `rdb-family`.
     pub fn rdb_readers(&self) -> Family {
         match self.rdb_family {
             "valkey" => Family::Valkey,
@@ -315,7 +316,7 @@ impl Params {
         }
     }
 
-    /// `rdbchecksum` and `rdb-version-check`, for a file that is read.
+    /// Returns the RDB load checks selected by `rdbchecksum` and `rdb-version-check`.
     pub fn rdb_trust(&self) -> Trust {
         Trust {
             verify: match self.rdbchecksum {
@@ -329,7 +330,7 @@ impl Params {
         }
     }
 
-    /// `rdbchecksum`, for a file that is written.
+    /// Returns the checksum mode for writing RDB files.
     pub fn rdb_sum(&self) -> Sum {
         match self.rdbchecksum {
             true => Sum::Crc64,
@@ -337,7 +338,7 @@ impl Params {
         }
     }
 
-    /// Where collections leave their packed form.
+    /// Returns the size limits of the compact collection encodings.
     pub fn thresholds(&self) -> Thresholds {
         Thresholds {
             list_max_listpack_size: self.list_max_listpack_size,
@@ -353,7 +354,7 @@ impl Params {
         }
     }
 
-    /// How large a request may be.
+    /// Returns the request size limits.
     pub fn limits(&self) -> Limits {
         Limits {
             bulk: self.proto_max_bulk_len,
@@ -361,7 +362,7 @@ impl Params {
         }
     }
 
-    /// How many bytes of replies a client may leave unread.
+    /// Returns the output buffer limit of a normal or pub/sub client.
     pub fn output_limit(&self, is_subscribed: bool) -> OutputLimit {
         if is_subscribed {
             self.client_output_buffer_limit.pubsub
@@ -372,24 +373,24 @@ impl Params {
 }
 
 impl ParamError {
-    /// Too few or too many words.
+    /// Wrong number of arguments.
     pub const WORD_COUNT: ParamError = ParamError::new("wrong number of arguments");
-    /// A negative number, or one beyond 63 bits, for a variable without a sign.
+    /// An unsigned parameter is negative or exceeds `i64::MAX`.
     pub const NEGATIVE: ParamError = ParamError::new("argument must be greater or equal to 0");
     /// No such parameter.
     pub const UNKNOWN: ParamError = ParamError::new("Bad directive or wrong number of arguments");
 
-    /// A fixed text.
+    /// Creates an error from a static message.
     pub const fn new(text: &'static str) -> Self {
         ParamError(Cow::Borrowed(text))
     }
 
-    /// A text made for the occasion.
+    /// Creates an error from an owned message.
     pub fn text(text: impl Into<String>) -> Self {
         ParamError(Cow::Owned(text.into()))
     }
 
-    /// None of these words.
+    /// Creates an error that lists the allowed values.
     pub fn not_one_of<'a>(words: impl Iterator<Item = &'a str>) -> Self {
         let words: Vec<&str> = words.collect();
         let words = words.join(", ");

@@ -1,4 +1,4 @@
-//! `cluster-node-timeout`, whose default differs from the same number set by an operator.
+//! `cluster-node-timeout`, which is adaptive by default and fixed when set to a number.
 
 use crate::params::ParamError;
 use crate::params::kind::{Int, Kind, append};
@@ -6,10 +6,10 @@ use crate::params::kind::{Int, Kind, append};
 /// The upper bound of the adaptive timeout. CONFIG GET prints it, because tools expect a number.
 const ADAPTIVE_MAX_MS: u64 = 2000;
 
-/// How long a node may be silent.
+/// Time without heartbeats after which a node is suspected of failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum NodeTimeout {
-    /// Depends on how regularly its heartbeats arrive.
+    /// Adapts to the regularity of the node's heartbeats.
     #[default]
     Adaptive,
     /// Exactly this many milliseconds.
@@ -17,7 +17,7 @@ pub enum NodeTimeout {
 }
 
 impl NodeTimeout {
-    /// The longest silence that is tolerated.
+    /// Returns the upper bound of the timeout in milliseconds.
     pub fn max_ms(self) -> u64 {
         match self {
             NodeTimeout::Adaptive => ADAPTIVE_MAX_MS,

@@ -1,9 +1,9 @@
-//! What stands in files of Redis and Valkey and is no parameter: orders, and names from which nothing follows.
+//! Redis and Valkey config directives that are not parameters, including obsolete ones that are ignored.
 
-/// What a line asks for that sets no parameter.
+/// The action of a directive that does not set a parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
-    /// `include file`; as a flag, for a file reads its own in place.
+    /// `include file`, given as a flag. Includes inside a file are expanded by the parser.
     Include,
     /// `rename-command name new-name`.
     RenameCommand,
@@ -11,23 +11,23 @@ pub enum Order {
     Account(AccountKind),
     /// `loadmodule file argument...`.
     LoadModule,
-    /// Nothing, for this reason.
+    /// Ignored with a warning that gives this reason.
     Nothing(&'static str),
-    /// What cannot be done, for this reason.
+    /// Rejected with this reason.
     Refused(&'static str),
 }
 
-/// Who has rules.
+/// The kind of an ACL account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccountKind {
-    /// Somebody who logs in.
+    /// An account that clients authenticate as.
     User,
-    /// What several users have in common.
+    /// A set of rules shared by users.
     Role,
 }
 
 impl AccountKind {
-    /// The word with which its lines begin.
+    /// Returns the name of the directive that declares this kind.
     pub fn word(self) -> &'static str {
         match self {
             AccountKind::User => "user",
@@ -41,7 +41,7 @@ const THREADS: Order = Order::Nothing("every thread reads and writes");
 const TESTS: Order = Order::Nothing("it is for tests of the server that knows it");
 const MODULES: Order = Order::Nothing("there are no modules");
 
-/// Every order by its name.
+/// All non-parameter directives, by name.
 pub static ORDERS: &[(&str, Order)] = &[
     ("include", Order::Include),
     ("rename-command", Order::RenameCommand),
@@ -80,9 +80,10 @@ pub static ORDERS: &[(&str, Order)] = &[
     ("debug-context", TESTS),
 ];
 
-/// How parameters of the modules begin that come with Redis.
+/// Parameter prefixes of the modules bundled with Redis.
 const OF_MODULES: &[&str] = &["search-", "ts-", "bf-", "cf-", "json-"];
-/// Those modules. Each brings commands and types and nothing else, so that whoever needs it hears that there is none.
+/// Modules bundled with Redis. They are safe to skip: they only add commands and types, so a client that needs one gets
+/// an error.
 const MODULES_OF_REDIS: &[&[u8]] = &[
     b"redisbloom.so",
     b"redisearch.so",
@@ -90,7 +91,7 @@ const MODULES_OF_REDIS: &[&[u8]] = &[
     b"redistimeseries.so",
 ];
 
-/// The order of this name, in lower case.
+/// Looks up a directive by its lowercase name.
 pub fn find(name: &str) -> Option<Order> {
     let known = ORDERS.iter().find(|(known, _)| *known == name);
     let is_of_module = || OF_MODULES.iter().any(|prefix| name.starts_with(prefix));
@@ -99,10 +100,10 @@ pub fn find(name: &str) -> Option<Order> {
         .or_else(|| is_of_module().then_some(MODULES))
 }
 
-/// What follows from `loadmodule`.
+/// Returns the warning for ignoring `loadmodule` of a bundled module.
 ///
 /// # Errors
-/// Somebody may count on it: a module can also restrict what clients may do.
+/// Rejects any other module, because it might enforce access control.
 pub(super) fn load_module(words: &[&[u8]]) -> Result<String, String> {
     let path = words.first().copied().unwrap_or_default();
     let file = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();

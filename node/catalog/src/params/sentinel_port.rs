@@ -1,9 +1,9 @@
-//! Which nodes have a Sentinel port.
+//! Validation of the Sentinel port parameters.
 
 use crate::params::{ParamError, Params};
 
 impl Params {
-    /// Only those of a replication group.
+    /// Checks that `sentinel-port` is used only in a replication group, and `sentinel-tls-only` only with TLS.
     pub(super) fn check_sentinel_port(&self) -> Result<(), ParamError> {
         if self.sentinel_tls_only && self.tls_port == 0 {
             return Err(ParamError::new("sentinel-tls-only needs tls-port"));

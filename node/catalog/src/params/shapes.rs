@@ -1,4 +1,4 @@
-//! Values made of several words: addresses, save points, buffer limits, percentiles, classes of events.
+//! Compound parameter values: address lists, save points, buffer limits, percentiles and event classes.
 
 use almandine_protocol::number;
 
@@ -6,7 +6,7 @@ use crate::events::Class;
 use crate::params::ParamError;
 use crate::params::kind::{Kind, append, memory};
 
-/// Addresses to listen on; a leading `-` = may be missing on this machine; `*` and `::*` = every address.
+/// Listen addresses. A leading `-` marks one as optional; `*` and `::*` are wildcards.
 pub struct Addresses;
 
 impl Kind for Addresses {
@@ -36,7 +36,7 @@ impl Kind for Addresses {
     }
 }
 
-/// Names of hosts, with blanks or commas between them; `*` in place of the first labels, or of all.
+/// Host names separated by spaces or commas. `*` may replace the leading labels or the entire name.
 pub struct HostNames;
 
 impl Kind for HostNames {
@@ -73,7 +73,7 @@ fn is_name(text: &str) -> bool {
         .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
 }
 
-/// Nodes: `host:port` or `host:port@bus-port`, with blanks or commas between them.
+/// Seed addresses (`host:port` or `host:port@bus-port`) separated by spaces or commas.
 pub struct Seeds;
 
 impl Kind for Seeds {
@@ -102,7 +102,7 @@ impl Kind for Seeds {
     }
 }
 
-/// The place of a seed, and the port of its bus if it names one.
+/// Splits a seed into its `host:port` and optional bus port.
 pub fn seed_parts(text: &str) -> (&str, Option<&str>) {
     match text.split_once('@') {
         Some((place, bus_port)) => (place, Some(bus_port)),
@@ -119,12 +119,12 @@ fn is_seed(text: &str) -> bool {
     !host.is_empty() && is_port(port) && bus_port.is_none_or(is_port)
 }
 
-/// A snapshot is due after `seconds` if there were `changes`.
+/// Triggers a snapshot after `seconds` if at least `changes` writes occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SavePoint {
-    /// At least 1.
+    /// Seconds since the last snapshot; at least 1.
     pub seconds: i64,
-    /// At least 0.
+    /// Minimum number of changes; not negative.
     pub changes: i32,
 }
 
@@ -167,21 +167,21 @@ impl Kind for SavePoints {
     }
 }
 
-/// How many bytes of replies a client may leave unread.
+/// A client output buffer limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OutputLimit {
-    /// More than this closes the connection at once; 0 = no limit.
+    /// Bytes above which the client is disconnected immediately; 0 disables the limit.
     pub hard: u64,
-    /// More than this for `soft_seconds` closes it; 0 = no limit.
+    /// Bytes above which the client is disconnected after `soft_seconds`; 0 disables the limit.
     pub soft: u64,
-    /// See `soft`.
+    /// Seconds for which the soft limit may be exceeded.
     pub soft_seconds: u64,
 }
 
 /// One limit for each class of clients.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OutputLimits {
-    /// All that are not of the other two.
+    /// Clients that are neither replicas nor subscribers.
     pub normal: OutputLimit,
     /// Links to replicas.
     pub replica: OutputLimit,
@@ -292,7 +292,7 @@ impl Kind for Percentiles {
 pub struct EventClasses;
 
 impl EventClasses {
-    /// The classes that `A` stands for, in the order in which they are printed.
+    /// The classes included in `A`, in print order.
     const ALL: &'static [(u8, Class)] = &[
         (b'g', Class::GENERIC),
         (b'$', Class::STRING),
@@ -307,7 +307,7 @@ impl EventClasses {
         (b'a', Class::ARRAY),
         (b'p', Class::PATH_HASH),
     ];
-    /// Classes that must be named: `A` does not stand for them.
+    /// Classes that `A` does not include.
     const NAMED: &'static [(u8, Class)] = &[
         (b'n', Class::NEW),
         (b'o', Class::OVERWRITTEN),
@@ -378,7 +378,7 @@ impl Kind for EventClasses {
 }
 
 bitflags::bitflags! {
-    /// How to end after a signal; nothing set = as the node thinks best.
+    /// SHUTDOWN modifiers. The empty set selects the default behavior.
     #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
     pub struct ShutdownOptions: u8 {
         /// Save even without save points.
@@ -387,13 +387,13 @@ bitflags::bitflags! {
         const NOSAVE = 2;
         /// Do not wait for replicas.
         const NOW = 4;
-        /// End even if saving fails.
+        /// Exit even if saving fails.
         const FORCE = 8;
     }
 }
 
 impl ShutdownOptions {
-    /// The option that `word` names, in any letter case.
+    /// Parses a modifier, ignoring case.
     pub fn named(word: &[u8]) -> Option<Self> {
         let is_it = |name: &str| name.as_bytes().eq_ignore_ascii_case(word);
         let mut options = ShutdownWords::WORDS
@@ -405,7 +405,7 @@ impl ShutdownOptions {
     }
 }
 
-/// Words of SHUTDOWN.
+/// A list of SHUTDOWN modifiers.
 pub struct ShutdownWords;
 
 impl ShutdownWords {
@@ -428,7 +428,7 @@ impl Kind for ShutdownWords {
         if words.is_empty() {
             return Err(ParamError::not_one_of(names()));
         }
-        // A word of Valkey: the primary of a shard hands its place over anyway.
+        // Valkey's `failover` is implied: a primary always attempts a switchover on shutdown.
         let is_implied = |word: &&&[u8]| word.eq_ignore_ascii_case(b"failover");
         for word in words.iter().filter(|word| !is_implied(word)) {
             let found = Self::WORDS

@@ -1,6 +1,7 @@
-//! Every parameter, once. A line: field (its name with dashes), `|` other names in Redis and
-//! Valkey, `~` other names on the command line, type, default, what may be written, when it may be
-//! changed, what it does in this version, and a sentence for people.
+//! The parameter table. Each line has the field name, Redis and Valkey aliases (`|`), command-line aliases (`~`), type,
+//! default, parser, mutability, support level and description.
+//!
+//! Each description appears alone in `--help` and the manual, so it must state its unit and special values.
 
 use crate::events::Class;
 use crate::params::Effect;

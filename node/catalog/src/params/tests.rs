@@ -1,4 +1,4 @@
-//! The parameters as a whole.
+//! Tests of the parameter table.
 
 use super::*;
 
@@ -130,7 +130,7 @@ fn shapes_print_as_redis_prints_them() {
         ("notify-keyspace-events", "AKEz", "AKE"),
         ("notify-keyspace-events", "gKEnm", "gnKEm"),
         ("notify-keyspace-events", "KEg$lszhxetdapmn", "AnKEm"),
-        // Redis has no path hashes, and says `A` here.
+        // Redis has no path hash class, so it prints `A` here.
         ("notify-keyspace-events", "KEg$lszhxetdac", "g$lshzxetdacKE"),
         (
             "latency-tracking-info-percentiles",

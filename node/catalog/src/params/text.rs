@@ -1,13 +1,12 @@
-//! Configuration files as editors leave them: with a mark of the byte order or without, in UTF-8 or UTF-16, with the line ends
-//! of any system.
+//! Decodes config files: UTF-8 or UTF-16, byte order marks, and LF, CRLF or CR line endings.
 
 use std::borrow::Cow;
 use std::fmt;
 
-/// A place at which a text cannot be read. Displays with its column.
+/// An encoding error. Its message includes the column.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Unreadable {
-    /// What was read before it.
+    /// The text decoded before the error.
     before: Vec<u8>,
     reason: &'static str,
 }
@@ -17,11 +16,11 @@ const NO_TEXT: &str =
 const HALF: &str = "half a character of UTF-16: save the file as UTF-8";
 const UTF_32: &str = "the file is in UTF-32: save it as UTF-8";
 
-/// The text in UTF-8, without a mark of the byte order. Bytes that are neither UTF-8 nor UTF-16 stay as they are: passwords may
-/// hold them.
+/// Strips the byte order mark and converts UTF-16 to UTF-8. Invalid UTF-8 is preserved, because passwords may contain
+/// it.
 ///
 /// # Errors
-/// The first place that is no text.
+/// Fails on NUL bytes, invalid UTF-16 and UTF-32.
 pub fn decoded(text: &[u8]) -> Result<Cow<'_, [u8]>, Unreadable> {
     let at_once = |reason| Unreadable {
         before: Vec::new(),
@@ -65,7 +64,7 @@ fn half_a_character(before: String) -> Unreadable {
     }
 }
 
-/// The lines of a text, which end with LF, CR LF or CR.
+/// Splits text at LF, CRLF or CR.
 pub fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(|byte| *byte == b'\n').flat_map(|line| {
         let end = line.iter().rposition(|byte| *byte != b'\r');
@@ -73,13 +72,13 @@ pub fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The number of the character that follows `before` in its line, from 1 on.
+/// Returns the one-based column of the character after the line prefix `before`.
 pub fn column(before: &[u8]) -> usize {
     String::from_utf8_lossy(before).chars().count() + 1
 }
 
 impl Unreadable {
-    /// The number of its line, and what that line holds before it.
+    /// Returns the error's line number and the part of that line before the error.
     pub fn line(&self) -> (usize, &[u8]) {
         let last = lines(&self.before).last().unwrap_or_default();
         (lines(&self.before).count(), last)

@@ -1,51 +1,51 @@
-//! Parameters whose value is one of a few words that the node acts on.
+//! Enumerated parameter values.
 
 use crate::params::kind::Words;
 
-/// `maxmemory-policy`: which keys go when memory is full.
+/// The eviction policy (`maxmemory-policy`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Policy {
-    /// None: writes are refused.
+    /// Reject writes instead of evicting.
     #[default]
     NoEviction,
-    /// The least recently used.
+    /// Evict the least recently used keys.
     AllkeysLru,
-    /// The least recently used of those with an expiry.
+    /// Evict the least recently used keys with a TTL.
     VolatileLru,
-    /// Those that were not changed for longest.
+    /// Evict the least recently modified keys.
     AllkeysLrm,
-    /// Those that were not changed for longest, of those with an expiry.
+    /// Evict the least recently modified keys with a TTL.
     VolatileLrm,
-    /// Any.
+    /// Evict random keys.
     AllkeysRandom,
-    /// Any of those with an expiry.
+    /// Evict random keys with a TTL.
     VolatileRandom,
-    /// The next to expire.
+    /// Evict the keys that expire soonest.
     VolatileTtl,
-    /// The least frequently used.
+    /// Evict the least frequently used keys.
     AllkeysLfu,
-    /// The least frequently used of those with an expiry.
+    /// Evict the least frequently used keys with a TTL.
     VolatileLfu,
 }
 
 impl Policy {
-    /// Whether accesses are counted instead of timed.
+    /// Returns whether keys are ranked by access frequency.
     pub fn is_lfu(self) -> bool {
         matches!(self, Policy::AllkeysLfu | Policy::VolatileLfu)
     }
 
-    /// Whether changes count instead of accesses.
+    /// Returns whether keys are ranked by modification time.
     pub fn is_lrm(self) -> bool {
         matches!(self, Policy::AllkeysLrm | Policy::VolatileLrm)
     }
 
-    /// Whether it matters how keys were used.
+    /// Returns whether the policy needs per-key usage metadata.
     pub fn remembers(self) -> bool {
         let is_lru = matches!(self, Policy::AllkeysLru | Policy::VolatileLru);
         self.is_lfu() || self.is_lrm() || is_lru
     }
 
-    /// Whether only keys with an expiry may go.
+    /// Returns whether keys without a TTL are exempt from eviction.
     pub fn only_volatile(self) -> bool {
         !matches!(
             self,
@@ -72,16 +72,16 @@ impl Words for Policy {
 /// `loglevel`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LogLevel {
-    /// Everything.
+    /// All messages.
     Debug,
-    /// What helps to follow single connections.
+    /// Includes per-connection events.
     Verbose,
-    /// What an operator wants to know.
+    /// Normal operational events.
     #[default]
     Notice,
-    /// What an operator must look at.
+    /// Only problems that need attention.
     Warning,
-    /// Silence.
+    /// Logging is disabled.
     Nothing,
 }
 
@@ -98,10 +98,10 @@ impl Words for LogLevel {
 /// `log-format`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// Lines for people.
+    /// Human-readable lines.
     #[default]
     Text,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -116,12 +116,12 @@ impl Words for LogFormat {
 /// `io-uring`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum IoUring {
-    /// Where the kernel grants it.
+    /// Use io_uring if the kernel allows it.
     #[default]
     Auto,
-    /// Or do not serve.
+    /// Refuse to start without io_uring.
     Yes,
-    /// Never.
+    /// Always use epoll.
     No,
 }
 
@@ -133,20 +133,20 @@ impl Words for IoUring {
     ];
 }
 
-/// `enable-debug-command`, `enable-protected-configs`: who may do a dangerous thing.
+/// The clients allowed by `enable-debug-command` or `enable-protected-configs`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Permission {
-    /// By nobody.
+    /// No clients.
     #[default]
     No,
-    /// By everybody.
+    /// All clients.
     Yes,
-    /// By clients on this machine.
+    /// Only clients on this host.
     Local,
 }
 
 impl Permission {
-    /// Whether a client may; `is_local` = it is connected by a Unix socket or from a loopback address.
+    /// Returns whether a client is allowed. `is_local` means a Unix socket or loopback connection.
     pub fn allows(self, is_local: bool) -> bool {
         self == Permission::Yes || (self == Permission::Local && is_local)
     }
@@ -160,15 +160,15 @@ impl Words for Permission {
     ];
 }
 
-/// `appendfsync`: when the append-only file is made durable.
+/// The AOF fsync policy (`appendfsync`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Fsync {
     /// Once a second.
     #[default]
     EverySecond,
-    /// Before the reply to a write leaves.
+    /// Before replying to a write.
     Always,
-    /// When the system likes.
+    /// Leave flushing to the kernel.
     No,
 }
 
@@ -180,17 +180,17 @@ impl Words for Fsync {
     ];
 }
 
-/// `supervised`: who has started the node and wants to hear from it.
+/// The service manager to notify (`supervised`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Supervised {
-    /// Nobody.
+    /// No service manager.
     #[default]
     No,
     /// Upstart.
     Upstart,
     /// systemd.
     Systemd,
-    /// Whoever the environment names.
+    /// Detect it from the environment.
     Auto,
 }
 

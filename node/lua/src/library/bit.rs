@@ -1,4 +1,4 @@
-//! `bit`: arithmetic on 32 bits.
+//! The `bit` library: 32-bit bitwise operations.
 
 use std::ffi::c_int;
 
@@ -24,15 +24,15 @@ const FUNCTIONS: [(&[u8], Function); 12] = [
 ];
 
 pub(super) unsafe fn install(state: State, globals: c_int) {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe { set_library(state, globals, b"bit", &FUNCTIONS) }
 }
 
-/// Argument `index` modulo 2^32; of fractions the nearest integer.
+/// Returns argument `index`, rounded to the nearest integer, modulo 2^32.
 unsafe fn argument(state: State, index: c_int) -> u32 {
-    /// Added to a double, it leaves the integer in the lowest bits.
+    /// 2^52 + 2^51. Adding it to a double leaves the integer part in the low mantissa bits.
     const SHIFT: f64 = 6_755_399_441_055_744.0;
-    // SAFETY: raises an error if there is no number.
+    // SAFETY: nothing needs dropping if the argument check raises an error.
     let x = unsafe { ffi::luaL_checknumber(state, index) };
     (x + SHIFT).to_bits() as u32
 }
@@ -117,9 +117,9 @@ unsafe extern "C-unwind" fn ror(state: State) -> c_int {
     unsafe { shift(state, u32::rotate_right) }
 }
 
-/// `tohex(n, digits)`: a negative number of digits asks for capitals.
+/// `tohex(n, digits)`: a negative digit count selects uppercase.
 unsafe extern "C-unwind" fn tohex(state: State) -> c_int {
-    // SAFETY: the digits stand in an array.
+    // SAFETY: the digits are in a stack array, so nothing needs dropping.
     unsafe {
         let mut n = argument(state, 1);
         let count = match ffi::lua_type(state, 2) <= ffi::LUA_TNIL {

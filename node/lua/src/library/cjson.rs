@@ -1,4 +1,4 @@
-//! `cjson`: JSON with the settings, texts and errors of lua-cjson 2.1, as programs expect them.
+//! The `cjson` library, compatible with lua-cjson 2.1 in options, output and errors.
 
 mod decode;
 mod encode;
@@ -24,26 +24,26 @@ const FUNCTIONS: [(&[u8], Function); 10] = [
     (b"decode_invalid_numbers", decode_invalid_numbers),
 ];
 
-/// What an instance of the library was told.
+/// The options of one `cjson` instance.
 #[derive(Debug, Clone, Copy)]
 struct Settings {
-    /// Arrays with too many holes become objects, instead of an error.
+    /// Encode excessively sparse arrays as objects instead of failing.
     sparse_convert: bool,
-    /// How many times more places than elements an array may have; 0 = any.
+    /// Maximum ratio of highest index to element count; 0 disables the check.
     sparse_ratio: i32,
-    /// Arrays up to here may have any holes.
+    /// Arrays up to this length are never considered too sparse.
     sparse_safe: i32,
     encode_max_depth: i32,
     decode_max_depth: i32,
-    /// Digits of numbers.
+    /// Significant digits of encoded numbers.
     precision: i32,
     keep_buffer: bool,
     encode_invalid: Invalid,
-    /// Whether NaN, infinities and hexadecimal numbers are read.
+    /// Whether the decoder accepts NaN, infinities and hexadecimal numbers.
     decode_invalid: bool,
 }
 
-/// What becomes of NaN and infinities.
+/// How NaN and infinities are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Invalid {
     Error,
@@ -64,22 +64,22 @@ const DEFAULT: Settings = Settings {
 };
 
 pub(super) unsafe fn install(state: State, globals: c_int, exchange: *mut Exchange) {
-    // SAFETY: the library is made and set.
+    // SAFETY: `raw::set` pops the table that `push_library` pushes.
     unsafe {
         (*exchange).json = push_library(state, exchange).cast();
         raw::set(state, globals, b"cjson");
     }
 }
 
-/// Gives the library that all scripts share its first settings back.
+/// Restores the default options of the instance that all scripts share.
 pub(crate) fn reset(exchange: &mut Exchange) {
-    // SAFETY: `install` has set it, and the library lives as long as the machine.
+    // SAFETY: `install` set the pointer, and the library lives as long as the VM.
     unsafe { exchange.json.cast::<Settings>().write(DEFAULT) }
 }
 
-/// Pushes a library with settings of its own.
+/// Pushes a new instance with independent options.
 unsafe fn push_library(state: State, exchange: *mut Exchange) -> *mut Settings {
-    // SAFETY: the settings are plain data in memory of Lua, which every function holds on to.
+    // SAFETY: the settings are plain data in a userdata that each function keeps alive as an upvalue.
     unsafe {
         ffi::lua_createtable(state, 0, 16);
         let library = ffi::lua_gettop(state);
@@ -102,9 +102,9 @@ unsafe fn push_library(state: State, exchange: *mut Exchange) -> *mut Settings {
     }
 }
 
-/// The settings of the library to which the running function belongs.
+/// Returns the options of the running function's instance.
 unsafe fn settings<'a>(state: State) -> &'a mut Settings {
-    // SAFETY: `push_library` has made it the second upvalue.
+    // SAFETY: `push_library` stored the settings as the second upvalue.
     unsafe { &mut *ffi::lua_touserdata(state, ffi::lua_upvalueindex(2)).cast::<Settings>() }
 }
 
@@ -117,9 +117,9 @@ unsafe extern "C-unwind" fn new(state: State) -> c_int {
     1
 }
 
-/// Makes sure that there are `count` arguments, the missing ones `nil`.
+/// Pads the arguments to `count` with `nil`. Raises an error if there are more.
 unsafe fn take_arguments(state: State, count: c_int) {
-    // SAFETY: the height of the stack is set.
+    // SAFETY: only adjusts the stack top.
     unsafe {
         if ffi::lua_gettop(state) > count {
             raw::bad_argument(state, count + 1, c"found too many arguments");
@@ -128,9 +128,9 @@ unsafe fn take_arguments(state: State, count: c_int) {
     }
 }
 
-/// Changes a setting that is a number, if argument `index` is there, and pushes it.
+/// Sets an integer option from argument `index`, if given, and pushes its value.
 unsafe fn number_option(state: State, index: c_int, setting: *mut i32, (least, most): (i32, i32)) {
-    // SAFETY: the setting belongs to the caller.
+    // SAFETY: the caller passes a valid `setting` pointer.
     unsafe {
         if ffi::lua_type(state, index) > ffi::LUA_TNIL {
             let value = ffi::luaL_checkinteger(state, index);
@@ -147,9 +147,9 @@ unsafe fn number_option(state: State, index: c_int, setting: *mut i32, (least, m
     }
 }
 
-/// The same for `true`, `false`, `"on"` and `"off"`.
+/// Sets a boolean option from argument `index` (`true`, `false`, `"on"` or `"off"`), if given, and pushes its value.
 unsafe fn switch_option(state: State, index: c_int, setting: *mut bool) {
-    // SAFETY: the setting belongs to the caller.
+    // SAFETY: the caller passes a valid `setting` pointer.
     unsafe {
         if ffi::lua_type(state, index) > ffi::LUA_TNIL {
             *setting = match (ffi::lua_type(state, index), raw::string(state, index)) {
@@ -164,7 +164,7 @@ unsafe fn switch_option(state: State, index: c_int, setting: *mut bool) {
 }
 
 unsafe extern "C-unwind" fn encode_sparse_array(state: State) -> c_int {
-    // SAFETY: three options, three results.
+    // SAFETY: the settings upvalue is valid, and three results are pushed.
     unsafe {
         take_arguments(state, 3);
         let settings: *mut Settings = settings(state);
@@ -176,7 +176,7 @@ unsafe extern "C-unwind" fn encode_sparse_array(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn encode_max_depth(state: State) -> c_int {
-    // SAFETY: one option, one result.
+    // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
         take_arguments(state, 1);
         number_option(
@@ -190,7 +190,7 @@ unsafe extern "C-unwind" fn encode_max_depth(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn decode_max_depth(state: State) -> c_int {
-    // SAFETY: one option, one result.
+    // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
         take_arguments(state, 1);
         number_option(
@@ -204,7 +204,7 @@ unsafe extern "C-unwind" fn decode_max_depth(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn encode_number_precision(state: State) -> c_int {
-    // SAFETY: one option, one result.
+    // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
         take_arguments(state, 1);
         number_option(state, 1, &raw mut settings(state).precision, (1, 14));
@@ -213,7 +213,7 @@ unsafe extern "C-unwind" fn encode_number_precision(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn encode_keep_buffer(state: State) -> c_int {
-    // SAFETY: one option, one result.
+    // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
         take_arguments(state, 1);
         switch_option(state, 1, &raw mut settings(state).keep_buffer);
@@ -222,7 +222,7 @@ unsafe extern "C-unwind" fn encode_keep_buffer(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn decode_invalid_numbers(state: State) -> c_int {
-    // SAFETY: one option, one result.
+    // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
         take_arguments(state, 1);
         switch_option(state, 1, &raw mut settings(state).decode_invalid);
@@ -231,7 +231,7 @@ unsafe extern "C-unwind" fn decode_invalid_numbers(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn encode_invalid_numbers(state: State) -> c_int {
-    // SAFETY: one option, one result.
+    // SAFETY: the settings upvalue is valid, and one result is pushed.
     unsafe {
         take_arguments(state, 1);
         let setting = &raw mut settings(state).encode_invalid;

@@ -1,4 +1,4 @@
-//! `cmsgpack`: MessagePack as lua-cmsgpack 0.4 writes and reads it.
+//! The `cmsgpack` library, compatible with lua-cmsgpack 0.4.
 
 mod pack;
 mod unpack;
@@ -23,7 +23,7 @@ const CONSTANTS: [(&[u8], &[u8]); 3] = [
 ];
 
 pub(super) unsafe fn install(state: State, globals: std::ffi::c_int, exchange: *mut Exchange) {
-    // SAFETY: the library is made here and set.
+    // SAFETY: the new table stays on top of the stack until it is stored in `globals`.
     unsafe {
         ffi::lua_createtable(state, 0, 8);
         for (name, function) in FUNCTIONS {

@@ -1,4 +1,4 @@
-//! `math.random`: the same numbers for the same seed on every machine.
+//! `math.random`, which yields the same sequence for a seed on every platform.
 
 use std::ffi::c_int;
 
@@ -8,11 +8,11 @@ use crate::vm::exchange::{Exchange, seeded, set_function};
 use crate::vm::raw;
 use crate::vm::raw::State;
 
-/// The highest number that is thrown.
+/// The generator's largest output.
 const MAX: u64 = i32::MAX as u64;
 
 pub(super) unsafe fn install(state: State, globals: c_int, exchange: *mut Exchange) {
-    // SAFETY: `math` is there, and the exchange outlives the machine.
+    // SAFETY: `math` is loaded, and the exchange outlives the VM.
     unsafe {
         raw::get(state, globals, b"math");
         set_function(state, exchange, b"random", random);
@@ -27,7 +27,7 @@ fn throw(dice: &mut u64) -> u64 {
 }
 
 unsafe extern "C-unwind" fn randomseed(state: State) -> c_int {
-    // SAFETY: raises an error if there is no number.
+    // SAFETY: nothing needs dropping if the argument check raises an error.
     unsafe {
         let seed = ffi::luaL_checknumber(state, 1);
         Exchange::of(state).dice = seeded(raw::to_integer(seed));

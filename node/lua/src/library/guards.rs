@@ -1,4 +1,4 @@
-//! Functions of Lua 5.1 that hostile scripts could break the process with.
+//! Restricted versions of the Lua 5.1 functions that a malicious script could use to compromise the process.
 
 use std::ffi::c_int;
 use std::mem::MaybeUninit;
@@ -10,11 +10,11 @@ use crate::vm::heap::Heap;
 use crate::vm::raw;
 use crate::vm::raw::{Function, State, call_guarded};
 
-/// What compiled Lua begins with.
+/// First byte of precompiled Lua bytecode.
 pub(crate) const COMPILED: u8 = 0x1b;
 
 pub(super) unsafe fn install(state: State, globals: c_int) {
-    // SAFETY: Lua's functions stand in the machine's own globals.
+    // SAFETY: the standard libraries are loaded in the VM's original globals.
     unsafe {
         let functions: [(&[u8], Function); 4] = [
             (b"pcall", pcall),
@@ -27,7 +27,7 @@ pub(super) unsafe fn install(state: State, globals: c_int) {
             ffi::lua_pushcclosure(state, function, 1);
             raw::set(state, globals, name);
         }
-        // Of the system only the clock.
+        // Expose only `os.clock`.
         raw::get(state, ffi::LUA_GLOBALSINDEX, b"os");
         ffi::lua_createtable(state, 0, 1);
         raw::get(state, -2, b"clock");
@@ -37,9 +37,9 @@ pub(super) unsafe fn install(state: State, globals: c_int) {
     }
 }
 
-/// Of errors that are tables the caller gets the text, as scripts have always had it.
+/// Wraps `pcall` to return an error table's message as a string, which existing scripts expect.
 unsafe extern "C-unwind" fn pcall(state: State) -> c_int {
-    // SAFETY: results or the error take the place of function and arguments.
+    // SAFETY: the results or the error replace the function and its arguments on the stack.
     unsafe {
         ffi::luaL_checkany(state, 1);
         let arguments = ffi::lua_gettop(state) - 1;
@@ -63,7 +63,7 @@ unsafe extern "C-unwind" fn pcall(state: State) -> c_int {
     }
 }
 
-/// Scripts may look at memory and free their own; how it is freed is the same for all.
+/// Lets scripts query memory and trigger collection, but not reconfigure the shared collector.
 unsafe extern "C-unwind" fn collectgarbage(state: State) -> c_int {
     // SAFETY: either Lua's own function runs, or a number is pushed.
     unsafe {
@@ -78,16 +78,16 @@ unsafe extern "C-unwind" fn collectgarbage(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn loadstring(state: State) -> c_int {
-    // SAFETY: the text stays at 1.
+    // SAFETY: the source stays at stack index 1.
     unsafe {
         raw::check_string(state, 1);
         compile(state, 1, 2)
     }
 }
 
-/// `load(function, name)`: the pieces are put together first, so that no script runs inside the parser.
+/// `load(function, name)`: concatenates all pieces first, so that no script code runs inside the parser.
 unsafe extern "C-unwind" fn load(state: State) -> c_int {
-    // SAFETY: the buffer's pieces lie above the arguments.
+    // SAFETY: the `luaL_Buffer` uses only stack slots above the arguments.
     unsafe {
         ffi::luaL_checktype(state, 1, ffi::LUA_TFUNCTION);
         ffi::lua_settop(state, 2);
@@ -116,7 +116,7 @@ unsafe extern "C-unwind" fn load(state: State) -> c_int {
     }
 }
 
-/// Compiles the text at `text`, called as the string at `name` says, or as the text itself.
+/// Compiles the source at stack index `text`. The chunk name is the string at `name`, or else the source itself.
 unsafe fn compile(state: State, text: c_int, name: c_int) -> c_int {
     // SAFETY: text and name stay on the stack until the parser is done.
     unsafe {
@@ -132,12 +132,12 @@ unsafe fn compile(state: State, text: c_int, name: c_int) -> c_int {
     }
 }
 
-/// Pushes the function that a text is, or `nil` and why it is none; says how many values that are.
+/// Pushes the compiled function, or `nil` and an error message. Returns the number of values pushed.
 ///
 /// # Safety
-/// Text and name stay where they are, and are followed by a zero.
+/// `source` and `name` must stay valid and be followed by a NUL.
 unsafe fn push_chunk(state: State, source: &[u8], name: &[u8]) -> c_int {
-    // SAFETY: Lua reads the name up to its first zero.
+    // SAFETY: `name` is NUL-terminated.
     unsafe {
         let name = name.as_ptr().cast();
         match ffi::luaL_loadbuffer(state, source.as_ptr().cast(), source.len(), name) {

@@ -1,4 +1,4 @@
-//! What scripts have beside `redis`: the libraries of Redis, and Lua's own where they must be held back.
+//! The libraries that Redis bundles, and restricted replacements for standard Lua functions.
 
 mod bit;
 pub(crate) mod cjson;
@@ -17,12 +17,12 @@ use crate::vm::exchange::Exchange;
 use crate::vm::raw;
 use crate::vm::raw::{Function, State};
 
-/// Sets all of it in the table at `globals`.
+/// Installs all libraries in the table at `globals`.
 ///
 /// # Safety
-/// Lua's libraries stand in the machine's own globals; the exchange outlives the machine.
+/// The standard libraries must be loaded in the VM's original globals, and the exchange must outlive the VM.
 pub(crate) unsafe fn install(state: State, globals: c_int, exchange: *mut Exchange) {
-    // SAFETY: each function fills tables that it makes or finds.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         bit::install(state, globals);
         cjson::install(state, globals, exchange);
@@ -34,9 +34,9 @@ pub(crate) unsafe fn install(state: State, globals: c_int, exchange: *mut Exchan
     }
 }
 
-/// Makes a library of functions that need nothing.
+/// Installs a library whose functions have no upvalues.
 unsafe fn set_library(state: State, globals: c_int, name: &[u8], functions: &[(&[u8], Function)]) {
-    // SAFETY: the table is made here.
+    // SAFETY: the new table stays on top of the stack until it is stored in `globals`.
     unsafe {
         ffi::lua_createtable(state, 0, functions.len() as c_int);
         for (name, function) in functions {

@@ -1,62 +1,62 @@
-//! Patterns of Lua 5.1. Lua's own matcher may take longer than anybody lives, and nobody can end it; this one counts its steps,
-//! so that a script rests or is killed in the midst of a match.
+//! An interruptible Lua 5.1 pattern matcher. The stock matcher can backtrack almost indefinitely and cannot be stopped.
+//! This one counts steps, so a script can yield or be killed during a match.
 
 use crate::vm::exchange::Choice;
 
-/// Most captures of a pattern.
+/// Maximum number of captures in a pattern.
 const CAPTURES_MAX: usize = 32;
-/// Steps between two looks at the clock.
+/// Steps between interrupt checks.
 const STEPS: u32 = 10_000;
 const ESCAPE: u8 = b'%';
 
-/// Why there is no answer.
+/// The reason that matching was aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stop {
-    /// It is no pattern.
+    /// The pattern is invalid.
     Malformed(&'static str),
-    /// The script must end.
+    /// The script must abort.
     Ended,
 }
 
-/// How long a capture is.
+/// The length of a capture.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Length {
-    /// Its end was not yet met.
+    /// The closing parenthesis has not been reached.
     Open,
-    /// `()`: only where it stands is of interest.
+    /// A position capture, `()`.
     Position,
     Bytes(usize),
 }
 
-/// A part of the text.
+/// A captured range of the text.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Capture {
     pub(crate) start: usize,
     pub(crate) length: Length,
 }
 
-/// A text and a pattern. It owns nothing, so an error of Lua may leave it behind.
+/// Matches a pattern against a text. Needs no destructor, so a Lua error may `longjmp` past it.
 pub(crate) struct Matcher<'a> {
     text: &'a [u8],
     pattern: &'a [u8],
     captures: [Capture; CAPTURES_MAX],
     count: usize,
-    /// Until the next look at the clock.
+    /// Steps left until the next interrupt check.
     steps: u32,
 }
 
-/// A match under way.
+/// A match in progress.
 struct Search<'m, 'a, F> {
     matcher: &'m mut Matcher<'a>,
     choices: &'m mut Vec<Choice>,
     must_end: F,
 }
 
-/// A place of the text, and one of the pattern.
+/// Offsets into the text and the pattern.
 type Place = (usize, usize);
 
 impl<'a> Matcher<'a> {
-    /// Lua reads a pattern up to its first zero.
+    /// Creates a matcher. As in Lua, the pattern ends at its first NUL.
     pub(crate) fn new(text: &'a [u8], pattern: &'a [u8]) -> Self {
         let end = pattern.iter().position(|byte| *byte == 0);
         let nothing = Capture {
@@ -72,7 +72,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Takes `^` away if the pattern begins with it, and says whether it did.
+    /// Strips a leading `^` and returns whether there was one.
     pub(crate) fn take_anchor(&mut self) -> bool {
         let rest = self.pattern.strip_prefix(b"^");
         self.pattern = rest.unwrap_or(self.pattern);
@@ -83,10 +83,11 @@ impl<'a> Matcher<'a> {
         &self.captures[..self.count]
     }
 
-    /// The end of a match that begins at `at`, if there is one. `choices` is a buffer; `must_end` is asked now and then.
+    /// Returns the end of the match that starts at `at`, if any. `choices` is the backtracking stack; `should_abort` is
+    /// polled periodically.
     ///
     /// # Errors
-    /// The pattern is malformed, or the script must end.
+    /// Fails if the pattern is malformed or the script must abort.
     pub(crate) fn end_of_match(
         &mut self,
         at: usize,
@@ -103,12 +104,12 @@ impl<'a> Matcher<'a> {
         search.run((at, 0))
     }
 
-    /// The byte of the pattern at `item`, or zero behind its end.
+    /// Returns the pattern byte at `item`, or 0 past the end.
     fn sign(&self, item: usize) -> u8 {
         self.pattern.get(item).copied().unwrap_or(0)
     }
 
-    /// Where the item ends that stands for one byte and begins at `item`.
+    /// Returns the end of the character class that starts at `item`.
     fn end_of_item(&self, item: usize) -> Result<usize, Stop> {
         match self.sign(item) {
             ESCAPE if item + 1 >= self.pattern.len() => {
@@ -117,7 +118,7 @@ impl<'a> Matcher<'a> {
             ESCAPE => Ok(item + 2),
             b'[' => {
                 let mut end = item + 1 + usize::from(self.sign(item + 1) == b'^');
-                // The first one may be `]` itself.
+                // The first member of a set may be a literal `]`.
                 loop {
                     if end >= self.pattern.len() {
                         return Err(Stop::Malformed("malformed pattern (missing ']')"));
@@ -133,7 +134,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Whether the byte at `at` is what the item from `item` to `end` stands for.
+    /// Returns whether the byte at `at` matches the character class at `item..end`.
     fn fits(&self, at: usize, item: usize, end: usize) -> bool {
         let Some(byte) = self.text.get(at).copied() else {
             return false;
@@ -146,14 +147,14 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// The last capture that has no end.
+    /// Returns the index of the innermost open capture.
     fn open_capture(&self) -> Result<usize, Stop> {
         let mut captures = self.captures().iter();
         let open = captures.rposition(|capture| capture.length == Length::Open);
         open.ok_or(Stop::Malformed("invalid pattern capture"))
     }
 
-    /// The text of the capture that `%1` ... `%9` stand for; nothing if it has none.
+    /// Returns the text for a back-reference `%1` to `%9`, or `None` for a position capture.
     fn captured(&self, digit: u8) -> Result<Option<&'a [u8]>, Stop> {
         let number = usize::from(digit).checked_sub(usize::from(b'1'));
         let capture = number.and_then(|number| self.captures().get(number));
@@ -191,7 +192,7 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
         }
     }
 
-    /// Counts one.
+    /// Counts one step and periodically checks for an interrupt.
     fn step(&mut self) -> Result<(), Stop> {
         self.matcher.steps -= 1;
         if self.matcher.steps > 0 {
@@ -204,7 +205,7 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
         }
     }
 
-    /// Where it goes on behind the item at this place; nowhere if the item does not fit.
+    /// Matches one pattern item. Returns the next position, or `None` on a mismatch.
     fn item(&mut self, (at, item): Place) -> Result<Option<Place>, Stop> {
         let second = self.matcher.sign(item + 1);
         match self.matcher.sign(item) {
@@ -247,7 +248,7 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
         Ok(Some(next))
     }
 
-    /// An item that stands for one byte, and how often it may.
+    /// Matches a character class with an optional quantifier.
     fn repeated(&mut self, at: usize, item: usize) -> Result<Option<Place>, Stop> {
         let end = self.matcher.end_of_item(item)?;
         let fits = self.matcher.fits(at, item, end);
@@ -281,7 +282,7 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
         Ok((at, item))
     }
 
-    /// `%bxy`: from an `x` to its `y`.
+    /// Matches `%bxy`: a balanced span from `x` to `y`.
     fn balanced(&mut self, at: usize, signs: usize) -> Result<Option<Place>, Stop> {
         let [begin, end] = [signs, signs + 1].map(|item| self.matcher.sign(item));
         if end == 0 {
@@ -306,7 +307,8 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
         Ok(None)
     }
 
-    /// `%f[set]`: the byte before is not in the set, this one is. Before and behind the text there are zeros.
+    /// Matches `%f[set]`: the current byte is in the set and the previous one is not. Bytes outside the text count as
+    /// NUL.
     fn frontier(&mut self, at: usize, item: usize) -> Result<Option<Place>, Stop> {
         let matcher = &*self.matcher;
         if matcher.sign(item) != b'[' {
@@ -321,7 +323,7 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
         Ok(is_here.then_some((at, end)))
     }
 
-    /// Where else it may go on; nowhere if everything was tried.
+    /// Backtracks to the next alternative, or returns `None` if there is none.
     fn back(&mut self) -> Result<Option<Place>, Stop> {
         while let Some(choice) = self.choices.pop() {
             self.step()?;
@@ -349,7 +351,7 @@ impl<F: FnMut() -> bool> Search<'_, '_, F> {
     }
 }
 
-/// `%a` and its kin; any other sign stands for itself.
+/// Tests a class such as `%a`. Any other escaped byte matches itself.
 fn is_of_class(byte: u8, class: u8) -> bool {
     let is = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
@@ -367,7 +369,7 @@ fn is_of_class(byte: u8, class: u8) -> bool {
     is == class.is_ascii_lowercase()
 }
 
-/// Whether a byte is in what stands between `[` and `]`.
+/// Tests a set, given the bytes between `[` and `]`.
 fn is_in_set(byte: u8, set: &[u8]) -> bool {
     let (is_negated, mut rest) = match set {
         [b'^', rest @ ..] => (true, rest),

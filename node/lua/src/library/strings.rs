@@ -1,5 +1,5 @@
-//! Functions of `string` that may take long: `find`, `match`, `gmatch`, `gsub` and `rep`. They answer as Lua 5.1 does, and let
-//! the server have its turn meanwhile.
+//! Interruptible versions of the slow `string` functions: `find`, `match`, `gmatch`, `gsub` and `rep`. They behave as
+//! in Lua 5.1 but periodically yield to the server.
 
 use std::ffi::c_int;
 use std::mem::MaybeUninit;
@@ -12,15 +12,15 @@ use crate::vm::exchange::{Exchange, set_function};
 use crate::vm::raw::{Function, State};
 use crate::vm::{interrupt, raw};
 
-/// Longest pattern, bytes: a match remembers something for each item of it.
+/// Maximum pattern length in bytes, which bounds the backtracking stack.
 const PATTERN_MAX: usize = 32 << 10;
-/// A text without any of these is looked for as it stands.
+/// Patterns without these characters use plain substring search.
 const SPECIAL: &[u8] = b"^$*+?.([%-";
-/// Results of `rep` up to this are put together on the stack, bytes.
+/// `rep` builds results of up to this many bytes on the stack.
 const SHORT: usize = 1024;
-/// Texts from here on are long, bytes.
+/// Allocations above this many bytes trigger a GC step first.
 const LONG: usize = 64 << 10;
-/// Bytes that `rep` copies between two looks at the clock.
+/// Bytes that `rep` copies between interrupt checks.
 const COPIED: usize = 1 << 20;
 
 const FUNCTIONS: [(&[u8], Function); 6] = [
@@ -33,7 +33,7 @@ const FUNCTIONS: [(&[u8], Function); 6] = [
 ];
 
 pub(super) unsafe fn install(state: State, globals: c_int, exchange: *mut Exchange) {
-    // SAFETY: `string` is there, and the exchange outlives the machine.
+    // SAFETY: `string` is loaded, and the exchange outlives the VM.
     unsafe {
         raw::get(state, globals, b"string");
         for (name, function) in FUNCTIONS {
@@ -82,7 +82,7 @@ unsafe extern "C-unwind" fn match_(state: State) -> c_int {
     }
 }
 
-/// The first two arguments, and where to begin by the third one.
+/// Returns the text, the pattern and the zero-based start offset from the first three arguments.
 unsafe fn text_and_pattern<'a>(state: State) -> (&'a [u8], &'a [u8], usize) {
     // SAFETY: the caller keeps both on the stack.
     unsafe {
@@ -90,7 +90,7 @@ unsafe fn text_and_pattern<'a>(state: State) -> (&'a [u8], &'a [u8], usize) {
         let from = ffi::luaL_optinteger(state, 3, 1);
         let from = match usize::try_from(from) {
             Ok(from) => from.saturating_sub(1).min(text.len()),
-            // From the end on.
+            // A negative index counts from the end.
             Err(_) => text.len().saturating_sub(from.unsigned_abs() as usize),
         };
         (text, pattern, from)
@@ -98,7 +98,7 @@ unsafe fn text_and_pattern<'a>(state: State) -> (&'a [u8], &'a [u8], usize) {
 }
 
 unsafe fn push_place(state: State, at: usize, end: usize) {
-    // SAFETY: two numbers.
+    // SAFETY: only pushes two numbers.
     unsafe {
         ffi::lua_pushinteger(state, at as i64 + 1);
         ffi::lua_pushinteger(state, end as i64);
@@ -107,13 +107,13 @@ unsafe fn push_place(state: State, at: usize, end: usize) {
 
 unsafe fn matcher<'a>(state: State, text: &'a [u8], pattern: &'a [u8]) -> Matcher<'a> {
     if pattern.len() > PATTERN_MAX {
-        // SAFETY: static text.
+        // SAFETY: the message is a static C string.
         unsafe { ffi::luaL_error(state, c"pattern too complex".as_ptr()) };
     }
     Matcher::new(text, pattern)
 }
 
-/// Where the first match begins and ends that does not begin before `from`.
+/// Returns the start and end of the first match at or after `from`.
 unsafe fn first_match(
     state: State,
     matcher: &mut Matcher<'_>,
@@ -124,14 +124,15 @@ unsafe fn first_match(
         true => from,
         false => text.len(),
     };
-    // SAFETY: the caller is a function with the exchange.
+    // SAFETY: the running function has the exchange as its first upvalue.
     let mut ends = (from..=last).map(|at| (at, unsafe { end_of_match(state, matcher, at) }));
     ends.find_map(|(at, end)| Some((at, end?)))
 }
 
-/// The end of a match that begins at `at`; raises what is wrong with the pattern.
+/// Returns the end of the match that starts at `at`. Raises an error for a malformed pattern.
 unsafe fn end_of_match(state: State, matcher: &mut Matcher<'_>, at: usize) -> Option<usize> {
-    // SAFETY: the buffer is back in its place before anything is raised, and nobody holds the exchange while the server runs.
+    // SAFETY: the buffer is restored before any error is raised, and no reference to the exchange is held across a
+    // yield.
     unsafe {
         let exchange: *mut Exchange = Exchange::of(state);
         let mut choices = std::mem::take(&mut (*exchange).choices);
@@ -145,14 +146,14 @@ unsafe fn end_of_match(state: State, matcher: &mut Matcher<'_>, at: usize) -> Op
     }
 }
 
-/// Pushes all captures, or the whole match if there is none and it is wanted; says how many values that are.
+/// Pushes all captures, or `full_match` if there are none. Returns the number of values pushed.
 unsafe fn push_captures(
     state: State,
     matcher: &Matcher<'_>,
     text: &[u8],
     whole: Option<(usize, usize)>,
 ) -> c_int {
-    // SAFETY: room for all of them is asked for first.
+    // SAFETY: stack space is reserved first.
     unsafe {
         let count = matcher.captures().len() as c_int;
         ffi::luaL_checkstack_(state, count + 1, c"too many captures".as_ptr());
@@ -181,7 +182,7 @@ unsafe fn push_capture(state: State, matcher: &Matcher<'_>, text: &[u8], number:
     }
 }
 
-/// Where text, pattern and the next place stand in a function that `gmatch` has made.
+/// Upvalue indexes of a `gmatch` iterator: text, pattern and next offset.
 const TEXT: c_int = ffi::lua_upvalueindex(2);
 const PATTERN: c_int = ffi::lua_upvalueindex(3);
 const NEXT: c_int = ffi::lua_upvalueindex(4);
@@ -201,7 +202,7 @@ unsafe extern "C-unwind" fn gmatch(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn next_match(state: State) -> c_int {
-    // SAFETY: text and pattern belong to the function.
+    // SAFETY: the closure's upvalues keep the text and pattern alive.
     unsafe {
         let text = raw::string(state, TEXT).unwrap_or_default();
         let pattern = raw::string(state, PATTERN).unwrap_or_default();
@@ -210,7 +211,7 @@ unsafe extern "C-unwind" fn next_match(state: State) -> c_int {
             let Some(end) = end_of_match(state, &mut matcher, at) else {
                 continue;
             };
-            // An empty match goes on by one.
+            // Advance by one byte after an empty match.
             let next = end.max(at + 1);
             ffi::lua_pushinteger(state, next as i64);
             ffi::lua_replace(state, NEXT);
@@ -221,11 +222,11 @@ unsafe extern "C-unwind" fn next_match(state: State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn gsub(state: State) -> c_int {
-    // SAFETY: the buffer's pieces lie above the arguments, and nothing that must be dropped is alive.
+    // SAFETY: the `luaL_Buffer` uses only stack slots above the arguments, and nothing needs dropping.
     unsafe {
         let (text, pattern) = (raw::check_string(state, 1), raw::check_string(state, 2));
         let by = ffi::lua_type(state, 3);
-        // Lua counts in 32 bits.
+        // Lua truncates the count to 32 bits.
         let most = ffi::luaL_optinteger(state, 4, text.len() as i64 + 1) as i32;
         if ![
             ffi::LUA_TNUMBER,
@@ -243,7 +244,7 @@ unsafe extern "C-unwind" fn gsub(state: State) -> c_int {
         let mut out = MaybeUninit::<ffi::luaL_Buffer>::uninit();
         let out = out.as_mut_ptr();
         ffi::luaL_buffinit(state, out);
-        // What lies between `copied` and `at` has not changed.
+        // `copied..at` is unmatched text that has not been copied yet.
         let (mut at, mut copied, mut count) = (0, 0, 0);
         while count < most {
             let end = end_of_match(state, &mut matcher, at);
@@ -269,9 +270,9 @@ unsafe extern "C-unwind" fn gsub(state: State) -> c_int {
     2
 }
 
-/// Appends to the buffer, whose own way is slow for long texts.
+/// Appends to the buffer, avoiding `luaL_addlstring` for long strings because it is slow.
 unsafe fn add(state: State, out: *mut ffi::luaL_Buffer, text: &[u8]) {
-    // SAFETY: the buffer takes the string off the stack.
+    // SAFETY: `luaL_addvalue` pops the pushed string.
     unsafe {
         if text.len() < SHORT {
             ffi::luaL_addlstring(out, text.as_ptr().cast(), text.len());
@@ -282,7 +283,7 @@ unsafe fn add(state: State, out: *mut ffi::luaL_Buffer, text: &[u8]) {
     }
 }
 
-/// Appends what argument 3 makes of a match.
+/// Appends the replacement that argument 3 (a string, table or function) yields for a match.
 unsafe fn add_replacement(
     state: State,
     out: *mut ffi::luaL_Buffer,
@@ -327,12 +328,12 @@ unsafe fn add_template(
     text: &[u8],
     (at, end): (usize, usize),
 ) {
-    // SAFETY: the template stays where it is.
+    // SAFETY: the template stays at stack index 3.
     unsafe {
         let mut rest = raw::check_string(state, 3);
         while let Some(escape) = memchr::memchr(b'%', rest) {
             add(state, out, &rest[..escape]);
-            // Behind the last byte of a string Lua has a zero.
+            // After a trailing `%`, Lua reads the string's terminating NUL.
             let sign = rest.get(escape + 1).copied().unwrap_or(0);
             rest = rest.get(escape + 2..).unwrap_or_default();
             match sign {
@@ -349,20 +350,19 @@ unsafe fn add_template(
     }
 }
 
-/// Frees memory before so many bytes are asked for at once. Lua frees a little at each allocation, which is too little for long
-/// ones.
+/// Runs a proportional GC step before a large allocation, because Lua's per-allocation step is too small to keep up.
 unsafe fn make_room(state: State, bytes: usize) {
     if bytes > LONG {
-        // SAFETY: what is on the stack stays.
+        // SAFETY: values on the stack are not collected.
         unsafe { ffi::lua_gc(state, ffi::LUA_GCSTEP, (bytes >> 10) as c_int) };
     }
 }
 
 unsafe extern "C-unwind" fn rep(state: State) -> c_int {
-    // SAFETY: what is written lies in memory of Lua, or on this stack.
+    // SAFETY: all writes stay within the userdata or the local array.
     unsafe {
         let text = raw::check_string(state, 1);
-        // Lua counts in 32 bits.
+        // Lua truncates the count to 32 bits.
         let times = ffi::luaL_checkinteger(state, 2) as i32;
         let length = text
             .len()
@@ -385,7 +385,7 @@ unsafe extern "C-unwind" fn rep(state: State) -> c_int {
         out.copy_from_nonoverlapping(text.as_ptr(), text.len());
         let (mut written, mut unwatched) = (text.len(), 0);
         while written < length {
-            // What is there is whole repetitions.
+            // The output so far consists of complete repetitions, so it can be copied.
             let part = written.min(length - written).min(COPIED.max(text.len()));
             let part = part - part % text.len();
             out.add(written).copy_from_nonoverlapping(out, part);

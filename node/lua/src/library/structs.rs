@@ -1,4 +1,4 @@
-//! `struct`: numbers and strings in the layout of C structures.
+//! The `struct` library, which packs values in the layout of C structs.
 
 use std::ffi::c_int;
 
@@ -9,13 +9,13 @@ use crate::vm::raw;
 use crate::vm::raw::State;
 use crate::vm::scratch::Output;
 
-/// Widest integer, bytes.
+/// Maximum integer width in bytes.
 const INTEGER_MAX: usize = 32;
-/// What `!` aligns to by itself, bytes.
+/// Default alignment of `!`, in bytes.
 const ALIGN_MAX: usize = 8;
 
 pub(super) unsafe fn install(state: State, globals: c_int, exchange: *mut Exchange) {
-    // SAFETY: the library is made here and set.
+    // SAFETY: the new table stays on top of the stack until it is stored in `globals`.
     unsafe {
         ffi::lua_createtable(state, 0, 3);
         set_function(state, exchange, b"pack", pack);
@@ -25,7 +25,7 @@ pub(super) unsafe fn install(state: State, globals: c_int, exchange: *mut Exchan
     }
 }
 
-/// One thing of a format.
+/// One item of a format string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Field {
     Integer {
@@ -34,22 +34,21 @@ enum Field {
     Pad,
     Float,
     Double,
-    /// `c0` takes its length from elsewhere.
+    /// A fixed-length string. `c0` uses the string's length when packing, and the previous value when unpacking.
     Chars,
-    /// With a zero at its end.
+    /// A NUL-terminated string.
     Text,
-    /// It has changed how the following ones lie.
+    /// An endianness or alignment option, or a space. Occupies no bytes.
     Setting,
 }
 
-/// Reads a format, and counts positions.
+/// A format string parser that tracks endianness and alignment.
 struct Format<'a> {
     rest: &'a [u8],
     is_big: bool,
     align: usize,
 }
 
-/// What is wrong with a format.
 enum Wrong {
     Option(u8),
     Other(String),
@@ -80,7 +79,7 @@ impl Format<'_> {
         Ok(n as usize)
     }
 
-    /// The next field, its size, and how many bytes before it are left out at `position`.
+    /// Returns the next field, its size and the padding that it needs at `position`.
     fn next(&mut self, position: usize) -> Option<Result<(Field, usize, usize), Wrong>> {
         let (option, rest) = self.rest.split_first()?;
         self.rest = rest;
@@ -135,7 +134,7 @@ impl Format<'_> {
 }
 
 unsafe fn refuse(state: State, wrong: Wrong) -> ! {
-    // SAFETY: the reasons are dropped by whom they are given.
+    // SAFETY: the callees drop the message before raising the error.
     unsafe {
         match wrong {
             Wrong::Option(option) => {
@@ -169,10 +168,10 @@ fn read_integer(bytes: &[u8], is_big: bool, is_signed: bool) -> f64 {
 }
 
 unsafe extern "C-unwind" fn pack(state: State) -> c_int {
-    // SAFETY: the buffer is the machine's, so errors of arguments may be raised at any time.
+    // SAFETY: the VM owns the buffer, so argument errors may be raised at any point.
     unsafe {
         let mut format = Format::new(raw::check_string(state, 1));
-        // Behind the arguments is nil, as programs see in errors.
+        // Makes errors report a missing argument as nil, for compatibility.
         ffi::lua_pushnil(state);
         let out = &mut Output::new(state);
         let mut argument = 2;

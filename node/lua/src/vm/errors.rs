@@ -1,4 +1,4 @@
-//! Errors of scripts: tables with the fields `err`, `source` and `line`, and what the client reads of them.
+//! Script errors (tables with `err`, `source` and `line` fields) and their conversion to error replies.
 
 use std::ffi::{CStr, c_int};
 
@@ -8,12 +8,12 @@ use super::exchange::Exchange;
 use super::raw;
 use super::raw::State;
 
-/// Pushes an error as scripts see it. `-CODE text` keeps its code, any other text gets `ERR`.
+/// Pushes an error table. `-CODE text` keeps its code; any other text gets `ERR`.
 ///
 /// # Safety
-/// There is room for four values on the stack; nothing that must be dropped is alive.
+/// The stack must have four free slots, and no live value may need dropping.
 pub(crate) unsafe fn push_error(state: State, text: &[u8], is_counted: bool) {
-    // SAFETY: a table is made and filled on top of the stack.
+    // SAFETY: only modifies the table created here.
     unsafe {
         ffi::lua_createtable(state, 0, 2);
         match text.strip_prefix(b"-") {
@@ -26,7 +26,7 @@ pub(crate) unsafe fn push_error(state: State, text: &[u8], is_counted: bool) {
         }
         raw::set(state, -2, b"err");
         if is_counted {
-            // INFO errorstats has it already.
+            // Already counted in INFO errorstats.
             ffi::lua_pushboolean(state, 1);
             raw::set(state, -2, b"ignore_error_stats_update");
         }
@@ -40,21 +40,21 @@ fn without_line_end(mut text: &[u8]) -> &[u8] {
     text
 }
 
-/// Raises an error of ours: without a position, which the handler adds.
+/// Raises an error table. The error handler adds the source position.
 ///
 /// # Safety
 /// As for [`push_error`].
 pub(crate) unsafe fn raise(state: State, text: &str) -> ! {
-    // SAFETY: the error lies on top.
+    // SAFETY: the error is on top of the stack.
     unsafe {
         push_error(state, text.as_bytes(), false);
         ffi::lua_error(state)
     }
 }
 
-/// The last handler of every error that a script does not catch: notes where it was raised.
+/// Message handler for uncaught errors, which records their source and line.
 pub(crate) unsafe extern "C-unwind" fn handle(state: State) -> c_int {
-    // SAFETY: `place` is filled by Lua before it is read; its texts are copied at once.
+    // SAFETY: Lua fills `frame` before it is read, and its strings are copied immediately.
     unsafe {
         if ffi::lua_type(state, 1) != ffi::LUA_TTABLE {
             ffi::lua_createtable(state, 0, 3);
@@ -65,7 +65,7 @@ pub(crate) unsafe extern "C-unwind" fn handle(state: State) -> c_int {
             ffi::lua_replace(state, 1);
         }
         let mut place = std::mem::zeroed::<ffi::lua_Debug>();
-        // Where a function of C has raised it, its caller is meant.
+        // Attribute an error raised by a C function to its caller.
         for level in 1..3 {
             if ffi::lua_getstack(state, level, &raw mut place) == 0 {
                 break;
@@ -86,7 +86,7 @@ pub(crate) unsafe extern "C-unwind" fn handle(state: State) -> c_int {
     }
 }
 
-/// Pushes what `tostring` would say, for values without a metatable that says otherwise.
+/// Pushes a string form of the value at `index`, without calling metamethods.
 unsafe fn push_text(state: State, index: c_int) {
     // SAFETY: each branch pushes one string.
     unsafe {
@@ -105,17 +105,17 @@ unsafe fn push_text(state: State, index: c_int) {
     }
 }
 
-/// Writes what is on top of the stack as the reason why a script has failed: into `text`, without a leading `-`. Where it was
-/// raised is told too, but of libraries.
+/// Formats the error on top of the stack into `exchange.text`, without a leading `-`. Appends the source position
+/// unless a library is loading.
 ///
 /// # Safety
-/// There is a value on top of the stack.
+/// The stack must not be empty.
 pub(crate) unsafe fn describe(state: State, exchange: &mut Exchange) {
     // SAFETY: only fields of a table are read, and texts copied before they are popped.
     unsafe {
         exchange.text.clear();
         if ffi::lua_type(state, -1) != ffi::LUA_TTABLE {
-            // The handler itself has failed: there was no memory for a table.
+            // The handler could not allocate an error table.
             let reason = raw::string(state, -1).unwrap_or(b"execution failure");
             exchange
                 .text
@@ -130,7 +130,7 @@ pub(crate) unsafe fn describe(state: State, exchange: &mut Exchange) {
         if !write_field(state, b"err", &mut exchange.text) {
             exchange.text.extend_from_slice(b"ERR unknown error");
         }
-        // A line of an error ends where a text of C does.
+        // Truncate at the first NUL, like a C string.
         let end = exchange.text.iter().position(|byte| *byte == 0);
         exchange.text.truncate(end.unwrap_or(exchange.text.len()));
         if exchange.declared.is_some() {

@@ -1,4 +1,4 @@
-//! What the server and a script hand each other. Only one of them runs at any time.
+//! State shared between the server and the script coroutine. Only one of them runs at a time.
 
 use std::ffi::c_void;
 use std::time::Instant;
@@ -10,38 +10,40 @@ use mlua_sys as ffi;
 use super::raw::{self, Function, State};
 use super::scratch::Scratch;
 
-/// Which of the two kinds of programs a machine runs.
+/// Whether a VM runs EVAL scripts or functions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     /// EVAL: `KEYS` and `ARGV` are globals.
     Scripts,
-    /// FCALL: keys and arguments are those of a function, which a library has declared.
+    /// FCALL: keys and arguments are passed to a function that a library registered.
     Functions,
 }
 
-/// Why [`Machine::resume`](crate::Machine::resume) came back.
+/// The reason that [`LuaVm::resume`](crate::LuaVm::resume) returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The command in [`Machine::request`](crate::Machine::request) is to be run; its reply goes to [`Machine::reply`](crate::Machine::reply).
+    /// Run the command in [`LuaVm::request`](crate::LuaVm::request) and write its reply to
+    /// [`LuaVm::reply`](crate::LuaVm::reply).
     Command,
-    /// Whether the user may run [`Machine::request`](crate::Machine::request): `:1`, `:0` or an error go to [`Machine::reply`](crate::Machine::reply).
+    /// Check the ACL for [`LuaVm::request`](crate::LuaVm::request) and write `:1`, `:0` or an error to
+    /// [`LuaVm::reply`](crate::LuaVm::reply).
     Permission,
-    /// [`Machine::text`](crate::Machine::text) is to be logged.
+    /// Log [`LuaVm::text`](crate::LuaVm::text).
     Log(LogLevel),
-    /// The time is up; the script may go on or be killed.
+    /// The deadline passed. The script can be resumed or killed.
     Pause,
-    /// The script has ended, see [`Machine::result`](crate::Machine::result).
+    /// The script finished; see [`LuaVm::result`](crate::LuaVm::result).
     Done,
 }
 
-/// Something compiled.
+/// A Lua registry reference to a compiled script or function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Chunk(pub(crate) i32);
 
-/// How a server calls itself and its libraries.
+/// The server name and versions exposed to scripts.
 #[derive(Debug, Clone, Copy)]
 pub struct Names {
-    /// `REDIS_VERSION`: three numbers.
+    /// `REDIS_VERSION`, as `major.minor.patch`.
     pub redis_version: &'static str,
     /// `SERVER_NAME`
     pub server_name: &'static str,
@@ -62,92 +64,92 @@ pub enum LogLevel {
     Warning,
 }
 
-/// Arguments that a script has given, its command's name first.
+/// The arguments of a script, or of a command that it calls (name first).
 #[derive(Debug, Default)]
 pub struct Request {
-    /// All of them, one behind the other.
+    /// The concatenated arguments.
     pub bytes: Vec<u8>,
-    /// Where each lies.
+    /// The range of each argument in `bytes`.
     pub spans: Vec<Span>,
 }
 
-/// A function that a library has declared by `register_function`.
+/// A function registered with `register_function`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Declared {
-    /// As clients call it.
+    /// The name used with FCALL.
     pub name: Vec<u8>,
-    /// What to run.
+    /// The callback.
     pub chunk: Chunk,
-    /// For people.
+    /// The description shown by FUNCTION LIST.
     pub description: Option<Vec<u8>>,
-    /// `no-writes` and its kin.
+    /// Flags such as `no-writes`.
     pub flags: Vec<Vec<u8>>,
 }
 
-/// See the module.
+/// The buffers and settings through which the server and a script communicate.
 pub(crate) struct Exchange {
-    /// Where the script stops. Set while the machine's stack stands.
+    /// Suspends the coroutine. Valid while the coroutine is alive.
     pub(crate) yielder: *const Yielder<(), Step>,
     pub(crate) dialect: Dialect,
-    /// What the machine is to do next.
+    /// The next task to run.
     pub(crate) order: Order,
-    /// What a script asks for.
+    /// The script's arguments at first, then each command that it calls.
     pub(crate) request: Request,
-    /// The answer to it, as RESP in the version of [`Exchange::script_version`].
+    /// The reply to `request`, encoded in [`Exchange::script_version`].
     pub(crate) reply: Vec<u8>,
-    /// What a script has returned, for the client.
+    /// The script's return value, encoded for the client.
     pub(crate) result: Vec<u8>,
-    /// A text beside: what is to be logged, or why something failed.
+    /// Source code, a log message or an error message, depending on the step.
     pub(crate) text: Vec<u8>,
     /// Whether the script has failed.
     pub(crate) has_failed: bool,
-    /// The client's version.
+    /// The client's RESP version.
     pub(crate) client_version: Version,
-    /// What `redis.setresp` has chosen.
+    /// The RESP version selected by `redis.setresp`.
     pub(crate) script_version: Version,
-    /// Which copies get what the script writes: bit 0 = the append-only file, bit 1 = replicas.
+    /// Propagation targets for writes: bit 0 is the AOF, bit 1 the replicas.
     pub(crate) copies: u8,
-    /// The name by which errors call the script: its SHA1 or the function's name.
+    /// The SHA1 or function name, for error messages.
     pub(crate) name: Vec<u8>,
-    /// The script must end.
+    /// Set by SCRIPT KILL or FUNCTION KILL.
     pub(crate) is_killed: bool,
-    /// When it rests.
+    /// The time at which the script must yield.
     pub(crate) until: Option<Instant>,
     /// The state of `math.random`.
     pub(crate) dice: u64,
-    /// For libraries that write bytes.
+    /// Output buffer for `cjson`, `cmsgpack` and `struct`.
     pub(crate) scratch: Scratch,
-    /// For matches of patterns.
+    /// The pattern matcher's backtracking stack.
     pub(crate) choices: Vec<Choice>,
-    /// Functions of the library that is loaded just now; none while none is.
+    /// Functions registered so far, or `None` if no library is loading.
     pub(crate) declared: Option<Vec<Declared>>,
-    /// Bytes that the entries of `declared` take.
+    /// Memory used by `declared`, in bytes.
     pub(crate) declared_bytes: usize,
-    /// What was compiled last.
+    /// Registry reference to the most recently compiled chunk.
     pub(crate) handle: i32,
-    /// The settings of `cjson`, which every script finds as they were at first.
+    /// The shared `cjson` settings, which are reset before each script.
     pub(crate) json: *mut c_void,
-    /// Memory of Lua when the last order was done, bytes.
+    /// Lua heap size in bytes after the last task.
     pub(crate) memory: usize,
 }
 
-/// What the machine is to do when it goes on.
+/// Work for the VM to do when it is next resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// Compile `text`, and say in `handle` what came of it.
+    /// Compile `text` and store the reference in `handle`.
     Compile,
-    /// Run what has this handle, with the request as arguments, the first `keys` of them keys.
+    /// Run a chunk with `request` as its arguments, of which the first `keys` are keys.
     Run { handle: i32, keys: usize },
     /// Compile `text` and run it as a library.
     Load,
-    /// Forget a handle.
+    /// Release a registry reference.
     Release(i32),
-    /// Give everything back.
+    /// Close the Lua state.
     End,
 }
 
 impl Request {
-    /// Begins with nothing.
+    /// Removes all arguments.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.spans.clear();
@@ -160,7 +162,7 @@ impl Request {
         self.end_argument(start);
     }
 
-    /// What was written from `start` on is an argument.
+    /// Records the bytes appended since `start` as one argument.
     pub(crate) fn end_argument(&mut self, start: usize) {
         self.spans.push(Span {
             start: start as u32,
@@ -168,14 +170,14 @@ impl Request {
         });
     }
 
-    /// Argument `i`.
+    /// Returns argument `i`.
     pub fn at(&self, i: usize) -> &[u8] {
         &self.bytes[self.spans[i].range()]
     }
 }
 
 impl Exchange {
-    /// Before there is a machine.
+    /// Creates an exchange that is not yet attached to a VM.
     pub(crate) fn new(dialect: Dialect) -> Self {
         Exchange {
             yielder: std::ptr::null(),
@@ -203,22 +205,22 @@ impl Exchange {
         }
     }
 
-    /// The exchange of a function that was made with it as its first upvalue.
+    /// Returns the exchange from the running function's first upvalue.
     ///
     /// # Safety
-    /// The function was made so, and nobody else uses the exchange for as long as the caller does: not over a call of
-    /// [`Exchange::stop`].
+    /// The function must have that upvalue. The reference must be exclusive and must not be held across
+    /// [`Exchange::suspend`].
     pub(crate) unsafe fn of<'a>(state: State) -> &'a mut Exchange {
-        // SAFETY: the caller's promise; the machine outlives its functions.
+        // SAFETY: guaranteed by the caller; the exchange outlives the VM's functions.
         unsafe { &mut *ffi::lua_touserdata(state, ffi::lua_upvalueindex(1)).cast::<Exchange>() }
     }
 
-    /// The exchange where there is no function to ask: in the hook.
+    /// Returns the exchange from the registry, for code without the upvalue, such as the hook.
     ///
     /// # Safety
-    /// As for [`Exchange::of`].
+    /// The aliasing rules of [`Exchange::of`] apply.
     pub(crate) unsafe fn of_machine<'a>(state: State) -> &'a mut Exchange {
-        // SAFETY: the registry has it since the machine was made, under a key that no script can make.
+        // SAFETY: the pointer was registered at VM creation, under a key that scripts cannot forge.
         unsafe {
             ffi::lua_pushlightuserdata(state, (&raw const KEY).cast_mut().cast::<c_void>());
             ffi::lua_rawget_(state, ffi::LUA_REGISTRYINDEX);
@@ -228,12 +230,12 @@ impl Exchange {
         }
     }
 
-    /// Makes [`Exchange::of_machine`] work.
+    /// Stores the pointer for [`Exchange::from_registry`].
     ///
     /// # Safety
-    /// The exchange outlives the machine.
+    /// The exchange must outlive the VM.
     pub(crate) unsafe fn register(exchange: *mut Exchange, state: State) {
-        // SAFETY: two light values, which Lua never follows.
+        // SAFETY: Lua never dereferences light userdata.
         unsafe {
             ffi::lua_pushlightuserdata(state, (&raw const KEY).cast_mut().cast::<c_void>());
             ffi::lua_pushlightuserdata(state, exchange.cast());
@@ -241,12 +243,12 @@ impl Exchange {
         }
     }
 
-    /// Goes back to the server, until it lets the script go on.
+    /// Yields to the server until it resumes the script.
     ///
     /// # Safety
-    /// The caller is on the machine's stack and holds no reference to the exchange.
+    /// The caller must run in the VM's coroutine and hold no reference to the exchange.
     pub(crate) unsafe fn stop(exchange: *mut Exchange, step: Step) {
-        // SAFETY: the yielder lives as long as the machine's stack, on which the caller is.
+        // SAFETY: the yielder lives as long as the coroutine, in which the caller runs.
         unsafe {
             let yielder = (*exchange).yielder;
             (*yielder).suspend(step);
@@ -254,40 +256,40 @@ impl Exchange {
     }
 }
 
-/// The append-only file and replicas get what a script writes.
+/// Propagates writes to both the AOF and replicas.
 pub(crate) const ALL_COPIES: u8 = 3;
 
-/// Its address is the key; a byte of its own, so that no other static shares it.
+/// The address of this static is the registry key. Its distinct value keeps it from being merged with another static.
 static KEY: u8 = 1;
 
-/// What the matcher of patterns does when it cannot go on: the last of them first.
+/// An entry on the pattern matcher's backtracking stack.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Choice {
-    /// Forget the last capture.
+    /// Discard the last capture.
     Opened,
-    /// Open a capture again.
+    /// Reopen a capture.
     Closed(usize),
-    /// Go on at another place of text and pattern.
+    /// Resume at these text and pattern offsets.
     Other { at: usize, item: usize },
-    /// Repeat an item once less, down to `least`.
+    /// Retry a greedy item with one repetition fewer, down to text offset `min`.
     Less {
         least: usize,
         at: usize,
         item: usize,
     },
-    /// Repeat an item once more.
+    /// Retry a lazy item with one more repetition.
     More { at: usize, item: usize, end: usize },
 }
 
-/// The state of `math.random` that belongs to a seed: that of the generator of POSIX.
+/// Returns the `math.random` state for a seed, as POSIX `srand48` does.
 pub(crate) fn seeded(seed: i64) -> u64 {
     ((seed as u64) & 0xFFFF_FFFF) << 16 | 0x330E
 }
 
-/// Sets a function of the table on top of the stack that knows the exchange.
+/// Adds a function to the table on top of the stack, with the exchange as its first upvalue.
 ///
 /// # Safety
-/// The exchange outlives the machine.
+/// The exchange must outlive the VM.
 pub(crate) unsafe fn set_function(
     state: State,
     exchange: *mut Exchange,

@@ -1,4 +1,4 @@
-//! What a script returns becomes the client's reply.
+//! Converts a script's return value to a RESP reply.
 
 use std::ffi::c_int;
 
@@ -9,13 +9,13 @@ use super::heap::Heap;
 use super::raw;
 use super::raw::State;
 
-/// Writes the value on top of the stack and takes it away. Raises `not enough memory` if the reply outgrows the memory limit,
-/// as it does when tables refer to the same value many times.
+/// Encodes and pops the top value. Raises `not enough memory` if the reply exceeds the memory limit, which can happen
+/// when tables refer to one value many times.
 ///
 /// # Safety
-/// There is a value on top of the stack; nothing that must be dropped is alive.
+/// The stack must not be empty, and no live value may need dropping.
 pub(crate) unsafe fn write(state: State, reply: &mut Reply<'_>, script_version: Version) {
-    // SAFETY: only a lack of memory raises an error: the stack is checked, and keys come from Lua itself.
+    // SAFETY: only out-of-memory errors are raised: stack space is checked, and `lua_next` gets valid keys.
     unsafe {
         let length = raw::string(state, -1).map_or(0, <[u8]>::len);
         if reply.position() + length > Heap::of(state).limit() {
@@ -41,7 +41,7 @@ pub(crate) unsafe fn write(state: State, reply: &mut Reply<'_>, script_version: 
     }
 }
 
-/// What a table stands for that has a field of this name and type; the first that fits counts.
+/// Field names and Lua types that give a table a special reply type. The first match wins.
 const FORMS: [(&[u8], c_int, Form); 7] = [
     (b"err", ffi::LUA_TSTRING, Form::Error),
     (b"ok", ffi::LUA_TSTRING, Form::Status),
@@ -64,7 +64,7 @@ enum Form {
 }
 
 unsafe fn write_table(state: State, reply: &mut Reply<'_>, script_version: Version) {
-    // SAFETY: whatever a field pushes is popped again.
+    // SAFETY: each pushed field is popped.
     unsafe {
         for (name, kind, form) in FORMS {
             let is_written =
@@ -78,14 +78,14 @@ unsafe fn write_table(state: State, reply: &mut Reply<'_>, script_version: Versi
     }
 }
 
-/// Writes the field on top of the stack, and leaves it there; false if it does not stand for this after all.
+/// Encodes the field on top of the stack without popping it. Returns false if it is not valid for `form`.
 unsafe fn write_form(
     state: State,
     reply: &mut Reply<'_>,
     script_version: Version,
     form: Form,
 ) -> bool {
-    // SAFETY: the type was looked at.
+    // SAFETY: the caller checked the type.
     unsafe {
         let text = raw::string(state, -1).unwrap_or_default();
         match form {
@@ -101,13 +101,13 @@ unsafe fn write_form(
     }
 }
 
-/// Errors and simple strings end where a text of C does.
+/// Truncates at the first NUL, as Redis does for errors and simple strings.
 fn until_zero(text: &[u8]) -> &[u8] {
     let end = text.iter().position(|byte| *byte == 0);
     &text[..end.unwrap_or(text.len())]
 }
 
-/// Redis cuts them off the end of every error.
+/// Strips trailing line breaks, as Redis does for errors.
 fn without_line_ends(text: &[u8]) -> &[u8] {
     let last = text.iter().rposition(|byte| !b"\r\n".contains(byte));
     &text[..last.map_or(0, |last| last + 1)]
@@ -142,9 +142,9 @@ unsafe fn write_verbatim(state: State, reply: &mut Reply<'_>) -> bool {
     }
 }
 
-/// The pairs of the table on top, or only its keys.
+/// Encodes the table on top of the stack as a map, or its keys as a set.
 unsafe fn write_pairs(state: State, reply: &mut Reply<'_>, script_version: Version, is_map: bool) {
-    // SAFETY: `lua_next` gets the key that it has given.
+    // SAFETY: `lua_next` gets back the key that it returned.
     unsafe {
         let (place, mut count) = (reply.reserve(), 0);
         ffi::lua_pushnil(state);

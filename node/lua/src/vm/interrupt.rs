@@ -1,4 +1,4 @@
-//! A script that takes long rests, and one that is killed ends.
+//! Suspends long-running scripts and aborts killed ones.
 
 use std::time::Instant;
 
@@ -8,9 +8,9 @@ use super::errors;
 use super::exchange::{Dialect, Exchange, Step};
 use super::raw::State;
 
-/// Called after every so many instructions.
+/// The Lua debug hook, called periodically while a script runs.
 pub(crate) unsafe extern "C-unwind" fn watch(state: State, _: *mut ffi::lua_Debug) {
-    // SAFETY: no reference to the exchange is held while the script rests.
+    // SAFETY: no reference to the exchange is held while the script is suspended.
     unsafe {
         let exchange: *mut Exchange = Exchange::of_machine(state);
         if must_end(exchange) {
@@ -19,12 +19,13 @@ pub(crate) unsafe extern "C-unwind" fn watch(state: State, _: *mut ffi::lua_Debu
     }
 }
 
-/// Lets the script rest if its time is up, and says whether it must end. Whoever takes long asks now and then.
+/// Yields if the deadline has passed, then returns whether the script must abort. Slow library functions call this
+/// periodically.
 ///
 /// # Safety
-/// As for [`Exchange::stop`].
+/// As for [`Exchange::suspend`].
 pub(crate) unsafe fn must_end(exchange: *mut Exchange) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         let until = (*exchange).until;
         let is_late = until.is_some_and(|until| Instant::now() >= until);
@@ -38,23 +39,23 @@ pub(crate) unsafe fn must_end(exchange: *mut Exchange) -> bool {
     }
 }
 
-/// Ends a script that must end.
+/// Raises the error for a killed script or a library load timeout.
 ///
 /// # Safety
 /// As for [`errors::raise`].
 pub(crate) unsafe fn end(state: State, exchange: *mut Exchange) -> ! {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         if !(*exchange).is_killed {
             errors::raise(state, "FUNCTION LOAD timeout");
         }
-        // From here on every line asks, so that the script cannot catch the error and go on.
+        // Run the hook on every line from now on, so that the script cannot catch the error and continue.
         ffi::lua_sethook(state, Some(watch), ffi::LUA_MASKLINE, 0);
         errors::raise(state, killed((*exchange).dialect))
     }
 }
 
-/// The reason that a script hears which is ended from outside.
+/// Returns the error message for a killed script.
 pub(crate) fn killed(dialect: Dialect) -> &'static str {
     match dialect {
         Dialect::Scripts => "Script killed by user with SCRIPT KILL...",

@@ -1,10 +1,10 @@
-//! What every function that Lua calls stands on.
+//! Low-level support for the functions that Lua calls.
 //!
 //! ```text
-//!   raw.rs        the C API                          exchange.rs   what both sides hand each other: arguments, replies, settings
-//!   errors.rs     what a failed script is answered   interrupt.rs  resting, and being killed
-//!   to_lua.rs     a reply becomes a Lua value        from_lua.rs   a Lua value becomes a reply
-//!   heap.rs       the allocator and its limit        scratch.rs    the buffer of the libraries, within that limit
+//!   raw.rs     C API wrappers              exchange.rs   state shared by server and script
+//!   errors.rs  script errors               interrupt.rs  yielding and killing
+//!   to_lua.rs  RESP to Lua values          from_lua.rs   Lua values to RESP
+//!   heap.rs    allocator and memory limit  scratch.rs    output buffer for libraries, within that limit
 //! ```
 
 pub(crate) mod errors;

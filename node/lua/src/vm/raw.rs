@@ -1,14 +1,14 @@
-//! The few calls of Lua's C API that all others of this crate are made of.
+//! Thin wrappers around the Lua C API.
 //!
-//! An error of Lua leaves a function by `longjmp`: destructors of Rust do not run. So no function here owns anything that
-//! must be dropped while it calls what may raise; buffers belong to the machine.
+//! Lua raises errors with `longjmp`, which skips Rust destructors. No function in this crate may own a value that needs
+//! dropping across a call that can raise. The VM owns all buffers instead.
 
 use std::ffi::{CStr, c_int};
 
 use mlua_sys as ffi;
 
 pub(crate) type State = *mut ffi::lua_State;
-/// A function that Lua calls; the result says how many values it has pushed.
+/// A function callable from Lua. Returns the number of results that it pushed.
 pub(crate) type Function = unsafe extern "C-unwind" fn(State) -> c_int;
 
 unsafe extern "C-unwind" {
@@ -17,12 +17,13 @@ unsafe extern "C-unwind" {
     pub(crate) fn out_of_memory(state: State) -> !;
 }
 
-/// The bytes of the string at `index`; none if there is no string. Numbers are none: to read them as text would change them.
+/// Returns the string at `index`, or `None` for any other type. Numbers are excluded because Lua would convert them in
+/// place.
 ///
 /// # Safety
-/// The string stays on the stack for as long as the bytes are used.
+/// The string must stay on the stack while the slice is used.
 pub(crate) unsafe fn string<'a>(state: State, index: c_int) -> Option<&'a [u8]> {
-    // SAFETY: the type is looked at first, and Lua's strings have their length.
+    // SAFETY: the type is checked first, and Lua reports the exact length.
     unsafe {
         if ffi::lua_type(state, index) != ffi::LUA_TSTRING {
             return None;
@@ -33,12 +34,12 @@ pub(crate) unsafe fn string<'a>(state: State, index: c_int) -> Option<&'a [u8]> 
     }
 }
 
-/// Argument `index` as a string; raises an error if it is neither that nor a number.
+/// Returns argument `index` as a string. Raises an error unless it is a string or number.
 ///
 /// # Safety
-/// As for [`string`]; nothing that must be dropped is alive.
+/// As for [`string`], and no live value may need dropping.
 pub(crate) unsafe fn check_string<'a>(state: State, index: c_int) -> &'a [u8] {
-    // SAFETY: what comes back is a string of this length.
+    // SAFETY: the returned pointer is valid for `length` bytes.
     unsafe {
         let mut length = 0;
         let start = ffi::luaL_checklstring(state, index, &raw mut length);
@@ -49,18 +50,18 @@ pub(crate) unsafe fn check_string<'a>(state: State, index: c_int) -> &'a [u8] {
 /// Pushes a string.
 ///
 /// # Safety
-/// There is room on the stack; nothing that must be dropped is alive.
+/// The stack must have a free slot, and no live value may need dropping.
 pub(crate) unsafe fn push(state: State, bytes: &[u8]) {
     // SAFETY: Lua copies the bytes.
     unsafe { ffi::lua_pushlstring_(state, bytes.as_ptr().cast(), bytes.len()) }
 }
 
-/// Sets `table[name]` to the value on top, and takes it away; metatables are not asked.
+/// Pops the top value into `table[name]`, bypassing metatables.
 ///
 /// # Safety
-/// `table` is the index of a table, counted with the value on the stack.
+/// `table` must be the index of a table while the value is on the stack.
 pub(crate) unsafe fn set(state: State, table: c_int, name: &[u8]) {
-    // SAFETY: the name is pushed below the value, as `lua_rawset` wants it.
+    // SAFETY: the key is moved below the value, as `lua_rawset` requires.
     unsafe {
         let table = absolute(state, table);
         push(state, name);
@@ -69,10 +70,10 @@ pub(crate) unsafe fn set(state: State, table: c_int, name: &[u8]) {
     }
 }
 
-/// Pushes `table[name]`; metatables are not asked.
+/// Pushes `table[name]`, bypassing metatables, and returns its type.
 ///
 /// # Safety
-/// `table` is the index of a table.
+/// `table` must be the index of a table.
 pub(crate) unsafe fn get(state: State, table: c_int, name: &[u8]) -> c_int {
     // SAFETY: the name is replaced by the value.
     unsafe {
@@ -83,23 +84,23 @@ pub(crate) unsafe fn get(state: State, table: c_int, name: &[u8]) -> c_int {
     }
 }
 
-/// An index that stays right when more is pushed.
+/// Converts a relative stack index to an absolute one.
 ///
 /// # Safety
-/// There is such an index.
+/// `index` must be valid.
 pub(crate) unsafe fn absolute(state: State, index: c_int) -> c_int {
     if index >= 0 || index <= ffi::LUA_REGISTRYINDEX {
         return index;
     }
-    // SAFETY: only the height is read.
+    // SAFETY: only reads the stack height.
     let height = unsafe { ffi::lua_gettop(state) };
     height + index + 1
 }
 
-/// Raises an error that begins with the position in the script.
+/// Raises an error prefixed with the script position.
 ///
 /// # Safety
-/// Nothing that must be dropped is alive in the caller.
+/// No live value in the caller may need dropping.
 pub(crate) unsafe fn fail(state: State, message: String) -> ! {
     // SAFETY: the message is dropped before the error leaves this function.
     unsafe {
@@ -116,19 +117,19 @@ pub(crate) unsafe fn fail(state: State, message: String) -> ! {
 /// # Safety
 /// As for [`fail`].
 pub(crate) unsafe fn bad_argument(state: State, index: c_int, reason: &CStr) -> ! {
-    // SAFETY: the reason is static text, which the caller's literal is.
+    // SAFETY: callers pass a static C string.
     unsafe {
         ffi::luaL_argerror(state, index, reason.as_ptr());
     }
     unreachable!("luaL_argerror raises an error")
 }
 
-/// The same with a reason that is made for the occasion.
+/// Like [`bad_argument`], with an owned reason.
 ///
 /// # Safety
 /// As for [`fail`].
 pub(crate) unsafe fn bad_argument_of(state: State, index: c_int, reason: String) -> ! {
-    // SAFETY: Lua's copy of the reason lies on the stack until the error is made, and ends with a zero.
+    // SAFETY: Lua's NUL-terminated copy of the reason stays on the stack until the error is built.
     unsafe {
         push(state, reason.as_bytes());
         drop(reason);
@@ -138,19 +139,19 @@ pub(crate) unsafe fn bad_argument_of(state: State, index: c_int, reason: String)
     unreachable!("luaL_argerror raises an error")
 }
 
-/// The name of a value's type.
+/// Returns the type name of the value at `index`.
 ///
 /// # Safety
-/// There is such an index.
+/// `index` must be valid.
 pub(crate) unsafe fn type_name<'a>(state: State, index: c_int) -> &'a str {
-    // SAFETY: Lua's names of types are static text.
+    // SAFETY: Lua's type names are static C strings.
     unsafe {
         let name = ffi::lua_typename(state, ffi::lua_type(state, index));
         CStr::from_ptr(name).to_str().unwrap_or("value")
     }
 }
 
-/// What C makes of a double as a 64-bit integer: the smallest one for what has no place.
+/// Converts like a C cast on x86-64: NaN and out-of-range values become `i64::MIN`.
 pub(crate) fn to_integer(x: f64) -> i64 {
     match x > -9.3e18 && x < 9_223_372_036_854_775_808.0 {
         true => x as i64,
@@ -158,7 +159,7 @@ pub(crate) fn to_integer(x: f64) -> i64 {
     }
 }
 
-/// The integer that a double is, if it is one.
+/// Returns `x` as an `i64` if the conversion is exact.
 pub(crate) fn exact_integer(x: f64) -> Option<i64> {
     let n = to_integer(x);
     (n as f64 == x && x < 9_223_372_036_854_775_808.0).then_some(n)
@@ -166,7 +167,7 @@ pub(crate) fn exact_integer(x: f64) -> Option<i64> {
 
 /// Formats a double as `%.<precision>g` does, in `text`.
 pub(crate) fn format_general(x: f64, precision: c_int, text: &mut [u8; 64]) -> &[u8] {
-    // SAFETY: at most 32 bytes are written for a precision below 18, and never more than there are.
+    // SAFETY: `snprintf` is bounded by the buffer size; a precision below 18 needs at most 32 bytes.
     let length = unsafe {
         libc::snprintf(
             text.as_mut_ptr().cast(),
@@ -180,12 +181,12 @@ pub(crate) fn format_general(x: f64, precision: c_int, text: &mut [u8; 64]) -> &
     &text[..length]
 }
 
-/// Calls the function that a guard stands before, in the same frame: its errors name the script's line.
+/// Calls the wrapped function in the wrapper's frame, so that its errors report the script's line.
 ///
 /// # Safety
-/// The function was made by `guard` of the sandbox and needs no upvalue of its own.
+/// The running function's first upvalue must be the wrapped function, which must not use upvalues.
 pub(crate) unsafe fn call_guarded(state: State) -> c_int {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         match ffi::lua_tocfunction(state, ffi::lua_upvalueindex(1)) {
             Some(function) => function(state),

@@ -1,4 +1,5 @@
-//! A reply becomes a Lua value: errors and status lines are tables with one field, what is not there is `false`, in RESP3 `nil`.
+//! Converts RESP replies to Lua values. Errors and status replies become single-field tables; null becomes `false` in
+//! RESP2 and `nil` in RESP3.
 
 use std::ffi::c_int;
 
@@ -7,13 +8,13 @@ use mlua_sys as ffi;
 use super::raw::State;
 use super::{errors, raw};
 
-/// Pushes the reply that `bytes` begin with, and says how long it is; none if they are no whole reply, and then nothing of use
-/// was pushed.
+/// Pushes the first reply in `bytes` and returns its encoded length. Returns `None` if it is incomplete, possibly
+/// leaving partial values on the stack.
 ///
 /// # Safety
-/// Nothing that must be dropped is alive; `bytes` do not change meanwhile.
+/// No live value may need dropping, and `bytes` must not change during the call.
 pub(crate) unsafe fn push(state: State, bytes: &[u8]) -> Option<usize> {
-    // SAFETY: every branch pushes one value, and takes away what it has pushed beside.
+    // SAFETY: every branch pushes one value and pops its temporaries.
     unsafe {
         if ffi::lua_checkstack(state, 6) == 0 {
             errors::raise(state, "reached lua stack limit");
@@ -39,7 +40,7 @@ pub(crate) unsafe fn push(state: State, bytes: &[u8]) -> Option<usize> {
             b'=' => return push_verbatim(state, bytes, integer(text)?, end),
             b'%' => return push_map(state, bytes, integer(text)?, end),
             b'~' => return push_set(state, bytes, integer(text)?, end),
-            // Attributes tell of the reply behind them, which is what scripts get.
+            // Skip attributes; scripts see only the reply that follows them.
             b'|' => {
                 let mut at = end;
                 for _ in 0..integer(text)? * 2 {
@@ -55,7 +56,7 @@ pub(crate) unsafe fn push(state: State, bytes: &[u8]) -> Option<usize> {
 }
 
 unsafe fn push_field(state: State, name: &[u8], text: &[u8]) {
-    // SAFETY: a table and a string.
+    // SAFETY: only pushes a new table with one string field.
     unsafe {
         ffi::lua_createtable(state, 0, 1);
         raw::push(state, text);
@@ -128,7 +129,7 @@ unsafe fn push_map(state: State, bytes: &[u8], count: i64, start: usize) -> Opti
 }
 
 unsafe fn push_set(state: State, bytes: &[u8], count: i64, start: usize) -> Option<usize> {
-    // SAFETY: as for a map.
+    // SAFETY: as in `push_map`.
     unsafe {
         let mut at = start;
         ffi::lua_createtable(state, 0, 1);

@@ -10,7 +10,7 @@ use rcgen::{CertificateParams, KeyPair};
 use super::*;
 use crate::Credentials;
 
-/// A certificate that is its own authority, which both ends trust.
+/// Returns credentials signed by a test CA that both endpoints trust.
 fn credentials() -> &'static Credentials {
     static MADE: OnceLock<Credentials> = OnceLock::new();
     MADE.get_or_init(|| {
@@ -42,7 +42,7 @@ fn credentials() -> &'static Credentials {
     })
 }
 
-/// One end, with what is on its way to it.
+/// An endpoint and the bytes in flight to it.
 struct Side {
     session: Session,
     wire: VecDeque<u8>,
@@ -66,7 +66,7 @@ fn greeted() -> (Side, Side) {
     (dialler, listener)
 }
 
-/// Writes some of `bytes`, over a wire that holds at most `room` bytes.
+/// Writes a prefix of `bytes` to a wire that holds at most `capacity` bytes.
 fn write(from: &mut Session, to: &mut VecDeque<u8>, bytes: &[u8], room: usize) -> usize {
     let written = from.write(bytes, |records| {
         let count = records.len().min(room.saturating_sub(to.len()));
@@ -82,7 +82,7 @@ fn write(from: &mut Session, to: &mut VecDeque<u8>, bytes: &[u8], room: usize) -
     }
 }
 
-/// Reads at most `most` bytes from records that come `piece` bytes at a time.
+/// Reads at most `max_len` bytes, delivering records `chunk_size` bytes at a time.
 fn read(side: &mut Side, heard: &mut Vec<u8>, most: usize, piece: usize) -> io::Result<usize> {
     let Side { session, wire } = side;
     let mut left = most;
@@ -115,7 +115,7 @@ fn what_is_written_is_read_however_it_is_cut() {
         let room = 1 + rng.below(100_000);
         while heard.len() < said.len() {
             let end = said.len().min(sent + 1 + rng.below(200_000));
-            // Whoever could not write comes again with the same bytes, and perhaps more.
+            // A blocked write must be retried with at least the same bytes.
             let least = sent + one.session.promised;
             sent += write(
                 &mut one.session,
@@ -192,7 +192,7 @@ fn what_is_damaged_is_refused_and_nothing_follows() {
         while outcome.is_ok() && !other.wire.is_empty() {
             outcome = read(&mut other, &mut heard, 1000, 1 + rng.below(500));
         }
-        // What says the kind and the version of a record does not count; nothing else may be changed.
+        // Only corruption of the record header's type and version bytes may go undetected.
         let is_whole = at < 3 && heard == said;
         assert!(heard.is_empty() || is_whole, "seed {seed}");
         if outcome.is_err() {

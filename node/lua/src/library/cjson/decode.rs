@@ -9,7 +9,7 @@ use crate::vm::raw;
 use crate::vm::raw::State;
 use crate::vm::scratch::Output;
 
-/// The next thing in a text. Strings lie in the reader's buffer.
+/// A JSON token. The contents of a string token are in the reader's buffer.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Token {
     ObjectBegin,
@@ -27,7 +27,7 @@ enum Token {
 }
 
 impl Token {
-    /// As errors call it.
+    /// Returns the name used in error messages.
     fn name(self) -> &'static str {
         match self {
             Token::ObjectBegin => "T_OBJ_BEGIN",
@@ -47,11 +47,11 @@ impl Token {
 }
 
 struct Reader<'a> {
-    /// The text. A zero follows it, as every string of Lua.
+    /// The input. Like every Lua string, it is followed by a NUL.
     text: &'a [u8],
-    /// The next byte.
+    /// Offset of the next byte.
     at: usize,
-    /// Where the last token begins, or where it is wrong.
+    /// Offset of the last token, or of the error within it.
     index: usize,
     settings: &'a Settings,
     depth: i32,
@@ -59,7 +59,7 @@ struct Reader<'a> {
 }
 
 pub(super) unsafe extern "C-unwind" fn decode(state: State) -> c_int {
-    // SAFETY: the text stays at 1; the buffer is the machine's; reading raises only a lack of memory.
+    // SAFETY: the input stays at stack index 1, the VM owns the buffer, and parsing raises only out-of-memory errors.
     unsafe {
         if ffi::lua_gettop(state) != 1 {
             raw::bad_argument(state, 1, c"expected 1 argument");
@@ -102,9 +102,9 @@ impl Reader<'_> {
         )
     }
 
-    /// Pushes the value that begins with `token`.
+    /// Parses and pushes the value that starts with `token`.
     unsafe fn push(&mut self, state: State, token: Token) -> Result<(), String> {
-        // SAFETY: memory is the only thing that Lua could lack here, and nothing is lost then but what the caller owns.
+        // SAFETY: only an out-of-memory error can be raised, and this frame owns nothing that needs dropping.
         unsafe {
             match token {
                 Token::String => self.string.push_string(),
@@ -121,7 +121,7 @@ impl Reader<'_> {
 
     unsafe fn descend(&mut self, state: State) -> Result<(), String> {
         self.depth += 1;
-        // SAFETY: room is asked for before it is used.
+        // SAFETY: only reserves stack slots.
         let has_room = unsafe { ffi::lua_checkstack(state, 4) != 0 };
         match self.depth <= self.settings.decode_max_depth && has_room {
             true => Ok(()),
@@ -133,7 +133,7 @@ impl Reader<'_> {
     }
 
     unsafe fn push_object(&mut self, state: State) -> Result<(), String> {
-        // SAFETY: as for `push`; the table lies below key and value.
+        // SAFETY: as for `push`; the table is below the key and value.
         unsafe {
             self.descend(state)?;
             ffi::lua_createtable(state, 0, 0);
@@ -165,7 +165,7 @@ impl Reader<'_> {
     }
 
     unsafe fn push_array(&mut self, state: State) -> Result<(), String> {
-        // SAFETY: as for `push`; the table lies below the element.
+        // SAFETY: as for `push`; the table is below the element.
         unsafe {
             self.descend(state)?;
             ffi::lua_createtable(state, 0, 0);
@@ -229,8 +229,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Whether what begins here is a number for C and none for JSON: with a plus, hexadecimal, with leading zeros,
-    /// infinite, or NaN.
+    /// Returns whether the next number is valid in C but not in JSON: a leading plus or zero, hexadecimal, infinity or
+    /// NaN.
     fn is_invalid_number(&self) -> bool {
         let sign = usize::from(self.peek(0) == b'-');
         match self.peek(sign) {
@@ -250,7 +250,7 @@ impl Reader<'_> {
         }
         let start = self.text[self.at..].as_ptr().cast();
         let mut end = std::ptr::null_mut();
-        // SAFETY: a zero ends the text, and no number goes beyond it.
+        // SAFETY: the input is NUL-terminated, so `strtod` stays in bounds.
         let x = unsafe { libc::strtod(start, &raw mut end) };
         let length = end as usize - start as usize;
         if length == 0 {
@@ -260,7 +260,7 @@ impl Reader<'_> {
         Token::Number(x)
     }
 
-    /// Wrong here.
+    /// Returns an error token at the current offset.
     fn bad(&mut self, reason: &'static str) -> Token {
         self.index = self.at;
         Token::Bad(reason)
@@ -308,7 +308,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The code point of the `\uXXXX` here, or of two of them, and how long that is.
+    /// Decodes a `\uXXXX` escape or surrogate pair. Returns the code point and the number of input bytes.
     fn read_code_point(&self) -> Option<(u32, usize)> {
         let unit = |at: usize| {
             let digits = self.text.get(self.at + at..self.at + at + 4)?;

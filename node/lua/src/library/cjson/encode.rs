@@ -10,7 +10,7 @@ use crate::vm::raw::State;
 use crate::vm::scratch::Output;
 
 pub(super) unsafe extern "C-unwind" fn encode(state: State) -> c_int {
-    // SAFETY: the buffer is the machine's; `write` raises only a lack of memory.
+    // SAFETY: the VM owns the buffer, and `write` raises only out-of-memory errors.
     unsafe {
         if ffi::lua_gettop(state) != 1 {
             raw::bad_argument(state, 1, c"expected 1 argument");
@@ -28,14 +28,14 @@ fn refused(kind: &str, reason: &str) -> Result<(), String> {
     Err(format!("Cannot serialise {kind}: {reason}"))
 }
 
-/// Writes the value on top of the stack, which stays there.
+/// Encodes the value on top of the stack without popping it.
 unsafe fn write(
     state: State,
     settings: &Settings,
     depth: i32,
     out: &mut Output<'_>,
 ) -> Result<(), String> {
-    // SAFETY: only a lack of memory raises an error: the stack is checked, and keys come from Lua.
+    // SAFETY: only out-of-memory errors are raised: stack space is checked, and `lua_next` gets valid keys.
     unsafe {
         match ffi::lua_type(state, -1) {
             ffi::LUA_TSTRING => write_string(raw::string(state, -1).unwrap_or_default(), out),
@@ -124,7 +124,7 @@ unsafe fn write_object(
     }
 }
 
-/// The highest index of the table on top, if it has no keys but such.
+/// Returns the highest index of the table on top of the stack, or `None` if it must be encoded as an object.
 unsafe fn array_length(state: State, settings: &Settings) -> Result<Option<c_int>, String> {
     // SAFETY: as for `write`.
     unsafe {
@@ -149,7 +149,7 @@ unsafe fn array_length(state: State, settings: &Settings) -> Result<Option<c_int
                 false => refused("table", "excessively sparse array").map(|()| None),
             };
         }
-        // Beyond that no array of Lua goes.
+        // Lua array indexes are limited to `c_int`.
         Ok((most < f64::from(c_int::MAX)).then_some(most as c_int))
     }
 }
@@ -166,7 +166,7 @@ fn write_number(x: f64, settings: &Settings, out: &mut Output<'_>) -> Result<(),
         }
     }
     match raw::exact_integer(x) {
-        // The same digits, written sooner.
+        // Fast path with the same output as `%.14g`.
         Some(n) if n.unsigned_abs() < 100_000_000_000_000 && n != 0 && settings.precision == 14 => {
             out.extend_from_slice(itoa::Buffer::new().format(n).as_bytes());
         }

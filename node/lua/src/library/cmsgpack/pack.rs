@@ -8,12 +8,12 @@ use crate::vm::raw;
 use crate::vm::raw::State;
 use crate::vm::scratch::Output;
 
-/// Tables in tables beyond this are written as nil, so that a table that holds itself has an end.
+/// Tables nested deeper than this are encoded as nil, which bounds cyclic tables.
 const DEPTH_MAX: usize = 16;
 
-/// One byte string of all arguments, one behind the other.
+/// Encodes all arguments into one string.
 pub(super) unsafe extern "C-unwind" fn pack(state: State) -> c_int {
-    // SAFETY: the buffer is the machine's; `write` raises only a lack of memory.
+    // SAFETY: the VM owns the buffer, and `write` raises only out-of-memory errors.
     unsafe {
         let count = ffi::lua_gettop(state);
         if count == 0 {
@@ -31,9 +31,9 @@ pub(super) unsafe extern "C-unwind" fn pack(state: State) -> c_int {
     1
 }
 
-/// Writes the value on top of the stack, which stays there.
+/// Encodes the value on top of the stack without popping it.
 unsafe fn write(state: State, depth: usize, out: &mut Output<'_>) {
-    // SAFETY: there is room on the stack, and keys come from Lua.
+    // SAFETY: stack space is checked, and `lua_next` gets valid keys.
     unsafe {
         match ffi::lua_type(state, -1) {
             ffi::LUA_TSTRING => write_string(raw::string(state, -1).unwrap_or_default(), out),
@@ -78,7 +78,7 @@ unsafe fn write_table(state: State, depth: usize, out: &mut Output<'_>) {
     }
 }
 
-/// Whether the keys of the table on top are 1, 2, 3 and so on.
+/// Returns whether the keys of the table on top of the stack are exactly `1..=n`.
 unsafe fn is_array(state: State) -> bool {
     // SAFETY: as for `write`.
     unsafe {
@@ -100,7 +100,7 @@ unsafe fn is_array(state: State) -> bool {
     }
 }
 
-/// A length: in the tag if it is below a bound, else behind the tag for one, two or four bytes.
+/// Writes a length: inside the tag if it is below `bound`, otherwise as 1, 2 or 4 bytes after the tag.
 fn write_length(length: usize, [tag, bound]: [u8; 2], tags: [Option<u8>; 3], out: &mut Output<'_>) {
     let [byte, short, long] = tags;
     if length < usize::from(bound) {

@@ -1,4 +1,4 @@
-//! `cmsgpack.unpack` and its kin
+//! `cmsgpack.unpack`, `unpack_one` and `unpack_limit`.
 
 use std::ffi::c_int;
 
@@ -7,7 +7,6 @@ use mlua_sys as ffi;
 use crate::vm::raw;
 use crate::vm::raw::State;
 
-/// Why nothing can be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     Short,
@@ -15,13 +14,13 @@ enum Fault {
     TooDeep,
 }
 
-/// All values.
+/// `unpack(bytes)`: returns all values.
 pub(super) unsafe extern "C-unwind" fn unpack(state: State) -> c_int {
     // SAFETY: see `read`.
     unsafe { read(state, None, 0) }
 }
 
-/// `unpack_one(bytes, offset)`: where to go on, and one value.
+/// `unpack_one(bytes, offset)`: returns the next offset and one value.
 pub(super) unsafe extern "C-unwind" fn unpack_one(state: State) -> c_int {
     // SAFETY: see `read`.
     unsafe {
@@ -31,7 +30,7 @@ pub(super) unsafe extern "C-unwind" fn unpack_one(state: State) -> c_int {
     }
 }
 
-/// `unpack_limit(bytes, count, offset)`: where to go on, and so many values.
+/// `unpack_limit(bytes, count, offset)`: returns the next offset and up to `count` values.
 pub(super) unsafe extern "C-unwind" fn unpack_limit(state: State) -> c_int {
     // SAFETY: see `read`.
     unsafe {
@@ -43,7 +42,7 @@ pub(super) unsafe extern "C-unwind" fn unpack_limit(state: State) -> c_int {
 }
 
 unsafe fn read(state: State, limit: Option<i64>, offset: i64) -> c_int {
-    // SAFETY: the text stays at 1; nothing must be dropped when an error is raised.
+    // SAFETY: the input stays at stack index 1, and nothing needs dropping when an error is raised.
     unsafe {
         let bytes = raw::check_string(state, 1);
         if offset < 0 || limit.is_some_and(|limit| limit < 0) {
@@ -95,15 +94,15 @@ fn take<'a>(rest: &mut &'a [u8], length: usize) -> Result<&'a [u8], Fault> {
     Ok(taken)
 }
 
-/// A big-endian number of so many bytes.
+/// Reads a big-endian integer of `length` bytes.
 fn number(rest: &mut &[u8], length: usize) -> Result<u64, Fault> {
     let bytes = take(rest, length)?;
     Ok(bytes.iter().fold(0, |n, byte| n << 8 | u64::from(*byte)))
 }
 
-/// Pushes the value that `rest` begins with.
+/// Decodes and pushes the next value in `rest`.
 unsafe fn push(state: State, rest: &mut &[u8]) -> Result<(), Fault> {
-    // SAFETY: there is room on the stack; memory is all that Lua could lack.
+    // SAFETY: the caller reserved stack space, so only out-of-memory errors are raised.
     unsafe {
         let tag = take(rest, 1)?[0];
         let x = match tag {
@@ -112,7 +111,7 @@ unsafe fn push(state: State, rest: &mut &[u8]) -> Result<(), Fault> {
             0xcc => number(rest, 1)? as f64,
             0xcd => number(rest, 2)? as f64,
             0xce => number(rest, 4)? as f64,
-            // The library knows signed numbers only.
+            // lua-cmsgpack decodes uint64 as signed.
             0xcf | 0xd3 => number(rest, 8)? as i64 as f64,
             0xd0 => f64::from(number(rest, 1)? as i8),
             0xd1 => f64::from(number(rest, 2)? as i16),

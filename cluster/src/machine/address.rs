@@ -1,8 +1,9 @@
-//! Where this node is reached. An operator may say it; else it is where the others see the node come from, and that changes when it
-//! comes back in another container, or on another host. The new address is an entry of the log like any other.
+//! Tracks this node's own address. Unless the operator announces an IP, the node uses the source IP that its peers
+//! observe, which changes when it restarts in another container or on another host. A new address is committed to the
+//! Raft log.
 //!
-//! Who is reached through another host may be seen at several addresses. So a node keeps the one it has as long as somebody sees it
-//! there, or it finds itself there.
+//! Behind NAT, peers may observe different IPs. The node therefore keeps its address as long as any peer observes it or
+//! the node can reach itself there.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,26 +13,26 @@ use super::{Machine, Order};
 use crate::id::NodeId;
 use crate::topology::{Address, Change};
 
-/// Ticks for which nobody sees the node where it is known to be, after which it is somewhere else (1 s).
+/// The node changes its address once no peer has observed it for this long (1 s).
 pub(super) const UNSEEN: u32 = 40;
-/// Ticks for which it counts that the node has found itself at its address (10 s).
+/// How long a successful connection to the node's own address confirms that address (10 s).
 const FOUND: u32 = 400;
-/// Ticks between two words to the others while the log says something else (1 s).
+/// Interval between announcements to peers while the topology has an outdated address (1 s).
 const AGAIN: u32 = 40;
 
-/// See the module.
+/// The sources from which the node derives its address.
 #[derive(Debug)]
 pub(super) struct OwnAddress {
-    /// Without an IP, unless an operator has announced one.
+    /// Has no IP unless the operator announced one.
     said: Address,
-    /// By others.
+    /// The IP learned from peers.
     told: Option<IpAddr>,
-    /// Where those see the node to whom there are links.
+    /// This node's source IP, as reported by each connected peer.
     seen: BTreeMap<NodeId, IpAddr>,
     unseen: u32,
-    /// Ticks that are left of [`FOUND`].
+    /// Remaining ticks of [`CONFIRMATION_TICKS`].
     found: u32,
-    /// Ticks for which the log has said something else.
+    /// How long the topology has had an outdated address.
     untold: u32,
 }
 
@@ -47,7 +48,7 @@ impl OwnAddress {
         }
     }
 
-    /// The IP at which most see the node.
+    /// Returns the IP that most peers observe.
     fn usual(&self) -> Option<IpAddr> {
         let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
         for &ip in self.seen.values() {
@@ -59,7 +60,7 @@ impl OwnAddress {
 }
 
 impl Machine {
-    /// How others reach this node, as far as it knows.
+    /// Returns the address at which peers reach this node, as far as it knows.
     pub(crate) fn address(&self) -> Address {
         let OwnAddress { said, told, .. } = &self.own_address;
         let member = self.topology().member(self.identity.node);
@@ -70,7 +71,7 @@ impl Machine {
         }
     }
 
-    /// Where the node is known to be, if nobody sees it there: it may look whether it finds itself.
+    /// Returns the current address if no peer observes it. The caller can confirm it by connecting to it.
     pub fn doubted_address(&self) -> Option<Address> {
         (self.own_address.unseen > 0).then(|| self.address())
     }
@@ -79,7 +80,7 @@ impl Machine {
         self.own_address.said = address;
     }
 
-    /// Another node says where it sees this one.
+    /// Records the source IP that a peer observes for this node.
     pub(super) fn note_seen(&mut self, by: NodeId, ip: Option<IpAddr>) {
         let Some(ip) = ip else { return };
         if self.address().ip.is_none() {
@@ -88,7 +89,7 @@ impl Machine {
         self.own_address.seen.insert(by, ip);
     }
 
-    /// The last link to a node is gone.
+    /// Discards a peer's observation after the last link to it has closed.
     pub(super) fn forget_seen(&mut self, by: NodeId) {
         self.own_address.seen.remove(&by);
     }
@@ -114,8 +115,8 @@ impl Machine {
         self.tell_address();
     }
 
-    /// The log hears of it, if it says something else. There may be no link to who leads yet: the others tell of this node, and
-    /// must know where it is now.
+    /// Proposes the current address if the topology has another one. Also announces it to connected peers, which pass
+    /// it on, because there may be no link to the Raft leader yet.
     fn tell_address(&mut self) {
         let node = self.identity.node;
         let address = self.address();

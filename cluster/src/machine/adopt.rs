@@ -1,13 +1,13 @@
-//! A node that has found the `nodes.conf` of Redis or Valkey in its directory goes on in that cluster, together with the others:
+//! Adopts a Redis or Valkey cluster from the `nodes.conf` files in its nodes' data directories.
 //!
 //! ```text
-//!   every node ── Legacy: its file ──▶ those with the smallest names
-//!   the one with the smallest has all files: it founds the cluster that they describe
-//!   every node ── Legacy ──▶ the founder ── Hello ──▶ the node joins, in the place that it had
+//!   every node ── Adoption (its nodes.conf) ──▶ the nodes with the lowest IDs
+//!   once the lowest has every file, it creates the cluster that they describe
+//!   every node ── Adoption ──▶ the founder ── Hello ──▶ the node joins in its old role
 //! ```
 //!
-//! Before that nobody serves clients. Whoever has not come yet may be at work as a node of Redis, and any of these may have been
-//! replaced there. Nothing is kept either: until the node has a part in the new cluster it can go back to Redis.
+//! No node serves clients before that: a missing node may still be running Redis, and may have replaced a waiting
+//! primary there. Nothing is persisted either, so a node can be rolled back to Redis until it joins the new cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,25 +22,27 @@ use crate::raft::state::State;
 use crate::record::{Generation, Identity};
 use crate::refusal::Refusal;
 
-/// Of all who are not in the new cluster yet.
+/// The cluster ID of nodes that have not joined the new cluster yet.
 const NOWHERE: ClusterId = ClusterId::new([0; 20]);
-/// Ticks between two words to the others (500 ms), and after which one that says nothing has gone again (2 s).
+/// Interval at which a node resends its file (500 ms), and the silence after which a peer counts as missing again (2
+/// s).
 const AGAIN: u32 = 20;
 const GONE: u32 = 80;
-/// Ticks between two looks at what has come (100 ms): many files take their time.
+/// Interval between checks of the received files (100 ms). Merging many files is slow.
 const LOOK: u32 = 4;
-/// How many are told: the founder is among them though some files know nodes that were forgotten since.
+/// Number of nodes that receive the file. More than one, so that the founder is included even if the file lists
+/// forgotten nodes.
 const TOLD: usize = 8;
 
-/// See the module.
+/// An adoption in progress.
 #[derive(Debug)]
 pub(super) struct Adoption {
     own: AdoptedConfig,
     legacies: AdoptedConfigs,
-    /// Ticks since others have sent their files.
+    /// Ticks since each peer last sent its file.
     heard: BTreeMap<NodeId, u32>,
     awaited: BTreeSet<NodeId>,
-    /// Something has come since the last look.
+    /// Whether a file has changed or a peer has appeared since the last check.
     has_news: bool,
     age: u32,
 }
@@ -54,8 +56,8 @@ impl Machine {
         self.engine.logged_epoch()
     }
 
-    /// Goes on in the cluster of others whose file it has; the node has the name that it had there. An error if the file does not
-    /// hold together.
+    /// Starts adopting the cluster that `conf` describes. The node keeps its node ID. Fails if the file is
+    /// inconsistent.
     pub fn adopt(conf: NodesConf, founder: Founder) -> Result<(Machine, Vec<Effect>), String> {
         let own = AdoptedConfig {
             address: founder.address.clone(),
@@ -102,7 +104,7 @@ impl Machine {
         Ok((machine, effects))
     }
 
-    /// Whose files the node waits for before it can go on in the cluster that Redis has left; none = it does not.
+    /// Returns the nodes whose `nodes.conf` is still missing, or `None` if no adoption is in progress.
     pub fn awaits(&self) -> Option<BTreeSet<NodeId>> {
         let adoption = self.adoption.as_ref()?;
         Some(adoption.missing())
@@ -143,7 +145,7 @@ impl Machine {
         }
     }
 
-    /// A node has sent its file. Whoever is in the new cluster already asks it in.
+    /// Handles a peer's `nodes.conf`. A node that is already in the new cluster invites the sender.
     pub(super) fn hear_legacy(&mut self, from: NodeId, legacy: AdoptedConfig) {
         if legacy.conf.myself != from {
             self.dropped += 1;
@@ -167,7 +169,7 @@ impl Machine {
         adoption.has_news |= adoption.legacies.insert(legacy) || !was_here;
     }
 
-    /// Whether everybody is there, and this node is the one to found the cluster.
+    /// Creates the cluster if all required nodes are present and this node has the lowest ID.
     fn look_at_legacies(&mut self) {
         let Some(adoption) = &mut self.adoption else {
             return;
@@ -183,7 +185,7 @@ impl Machine {
         }
     }
 
-    /// The operator says that nobody else will come.
+    /// Handles a forced failover during adoption. TAKEOVER creates the cluster without the missing nodes.
     pub(super) fn force_adoption(&mut self, forced: Forced) {
         if forced.is_takeover {
             return self.found_adopted(Some(forced.client));

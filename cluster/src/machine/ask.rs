@@ -1,5 +1,5 @@
-//! What this node wants of the cluster. One thing at a time, asked again until the log says that it is done: a message may be
-//! lost, a leader may go. The log tells copies apart by their stamp.
+//! This node's Raft proposals. One is in flight at a time, and it is retried until it is applied, because messages can
+//! be lost and the leader can change. The state machine discards duplicates by sequence number.
 
 use std::collections::VecDeque;
 
@@ -9,26 +9,26 @@ use crate::raft::state::{Order, Request, Stamp};
 use crate::refusal::Refusal;
 use crate::topology::Applied;
 
-/// Clients that wait for their turn.
+/// Maximum number of queued proposals.
 const QUEUE_MAX: usize = 1024;
 
-/// See the module.
+/// The proposal in flight and the queue behind it.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     number: u64,
-    /// Nothing that this node has asked for earlier can still be made: the log has come to a later request.
+    /// True if no abandoned proposal of this node can still take effect, because a later one has been applied.
     is_settled: bool,
     current: Option<PendingProposal>,
     queue: VecDeque<Waiting>,
 }
 
-/// Who wants it.
+/// The recipient of a proposal's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Proposer {
-    /// The machine itself.
+    /// The state machine itself.
     Nobody,
     Client(u64),
-    /// Its failover: see `force.rs`.
+    /// A forced failover; see `forced_failover.rs`.
     Failover,
 }
 
@@ -51,29 +51,29 @@ impl Proposals {
         self.current.is_none() && self.queue.is_empty()
     }
 
-    /// Whether the cluster has been asked for something, and has not answered yet.
+    /// Whether a proposal has been sent and has no result yet.
     pub(super) fn is_under_way(&self) -> bool {
         self.current.is_some()
     }
 
-    /// See the field.
+    /// Whether no abandoned proposal can still take effect.
     pub(super) fn is_settled(&self) -> bool {
         self.is_settled
     }
 
-    /// What is asked for now is not wanted any more.
+    /// Abandons the proposal in flight.
     pub(super) fn forget(&mut self) {
         self.is_settled &= self.current.take().is_none();
     }
 
-    /// The node has gone; the log that it was to be let go from will not say so any more.
+    /// Abandons the proposal to leave. Once the node has left, it no longer receives the log that has the result.
     pub(super) fn forget_leaving(&mut self) {
         self.queue.retain(|waiting| waiting.order != Order::Leave);
         let is_it = |asking: &mut PendingProposal| asking.request.order == Order::Leave;
         self.is_settled &= self.current.take_if(is_it).is_none();
     }
 
-    /// The failover is not wanted any more.
+    /// Abandons the proposals of a forced failover.
     pub(super) fn forget_failover(&mut self) {
         self.queue
             .retain(|waiting| waiting.by != Proposer::Failover);
@@ -81,7 +81,7 @@ impl Proposals {
         self.is_settled &= self.current.take_if(is_it).is_none();
     }
 
-    /// Clients whose turn does not come. They are not kept in the queue.
+    /// Ages the queue by one tick, removes client proposals that have timed out, and returns their clients.
     fn late(&mut self) -> Vec<u64> {
         let mut late = Vec::new();
         self.queue.retain_mut(|waiting| {
@@ -119,7 +119,8 @@ impl Machine {
         self.ask_next();
     }
 
-    /// While the node asks others to take it in, its own log is not changed any more: they would never hear of that.
+    /// Sends the next queued proposal. A node that is joining another cluster proposes nothing, because the change
+    /// would not carry over.
     fn ask_next(&mut self) {
         let is_going = self.identity.joining.is_some();
         if self.asks.current.is_some() || is_going || !self.knows_the_log() {
@@ -155,7 +156,7 @@ impl Machine {
         }
     }
 
-    /// To the leader, whoever it is.
+    /// Passes a request to the Raft leader, if one is known.
     fn carry(&mut self, request: Request) {
         if self.engine.is_leader() {
             self.take(request);
@@ -164,13 +165,13 @@ impl Machine {
         }
     }
 
-    /// The leader has got a request.
+    /// Handles a proposal on the Raft leader.
     pub(super) fn take(&mut self, request: Request) {
         if !self.engine.is_leader() {
             return;
         }
         let goes = match request.order {
-            // Refused where all see it.
+            // Appended as a normal entry, which every node rejects when applying it.
             Order::Forget(node) if node == request.origin => None,
             Order::Forget(node) => Some(node),
             Order::Leave => Some(request.origin),
@@ -178,14 +179,14 @@ impl Machine {
         };
         match goes.filter(|&node| self.topology().member(node).is_some()) {
             Some(_) => self.request_removal(request),
-            // It is refused only where it will be asked again.
+            // If Raft drops the proposal, its sender retries.
             None => {
                 self.engine.propose(&request);
             }
         }
     }
 
-    /// The log has come to a request of this node.
+    /// Completes the proposal in flight if it has this sequence number.
     pub(super) fn answered(&mut self, stamp: Stamp, outcome: Result<Applied, Refusal>) {
         let is_awaited = |asking: &mut PendingProposal| asking.request.stamp == stamp;
         let Some(asking) = self.asks.current.take_if(is_awaited) else {

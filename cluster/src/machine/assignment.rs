@@ -3,7 +3,7 @@
 use super::Machine;
 use crate::topology::{Address, ExternalPrimary, Role};
 
-/// What the data plane is to do.
+/// The replication role that the data plane must take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Assignment {
     /// Serve as the primary once the lease is granted.
@@ -19,7 +19,7 @@ pub enum Assignment {
 }
 
 impl Machine {
-    /// The role that follows from this node's view of the Raft log.
+    /// Returns the role that this node's view of the Raft log assigns to it.
     pub fn assignment(&self) -> Assignment {
         let topology = self.topology();
         let role = topology.role(self.identity.node);

@@ -1,8 +1,9 @@
-//! Changes that are made already. Tools say the same to every primary (CLUSTER SETSLOT NODE), and the first has had it decided:
-//! for the others the log needs no entry, only the word of a majority that what this node knows is not out of date.
+//! Confirms changes that are already in effect without appending a log entry. Tools send the same CLUSTER SETSLOT NODE
+//! to every primary. The first one commits it; the rest only need a ReadIndex request to prove that their topology is
+//! current.
 //!
-//! An entry also ends whatever the node has asked for before and never heard of again. Where there may be something of that kind
-//! the log gets one.
+//! A log entry also invalidates the node's earlier, abandoned proposals. If there may be any, the change goes through
+//! the log.
 
 use super::ask::Proposer;
 use super::{Machine, PATIENCE};
@@ -11,23 +12,23 @@ use crate::refusal::Refusal;
 use crate::switches::{Rule, is_off};
 use crate::topology::{Applied, Change};
 
-/// Clients that wait so; more are answered by the log.
+/// Maximum number of pending confirmations. Further changes go through the log.
 const WAITING_MAX: usize = 256;
 
-/// See the module.
+/// A client's change that appears to be a no-op and waits for a ReadIndex response.
 #[derive(Debug)]
 pub(super) struct Confirming {
     client: u64,
     change: Change,
-    /// The first question to the majority whose answer counts.
+    /// Number of the earliest ReadIndex request that can confirm the change.
     question: u64,
-    /// How far the log was decided then.
+    /// The commit index from the response.
     decided: Option<u64>,
     age: u32,
 }
 
 impl Machine {
-    /// Whether the change seems to be made: then it is confirmed, and the client answered.
+    /// Starts confirming `change` if it appears to be a no-op. Returns false if it must go through the log.
     pub(super) fn is_confirmed(&mut self, client: u64, change: &Change) -> bool {
         let is_in = self.knows_the_log() && self.identity.joining.is_none();
         let may_ask = is_in && self.asks.is_settled();
@@ -49,7 +50,7 @@ impl Machine {
         true
     }
 
-    /// A majority has said how far the log was decided when it was asked.
+    /// Records the response to a ReadIndex request.
     pub(super) fn note_decided(&mut self, question: u64, index: u64) {
         for waiting in &mut self.confirming {
             if waiting.question <= question {
@@ -58,7 +59,7 @@ impl Machine {
         }
     }
 
-    /// Answers those for whom this node knows enough now. What has been changed since goes to the log after all.
+    /// Replies to clients whose read index has been applied. A change that is no longer a no-op is proposed instead.
     pub(super) fn look_at_confirming(&mut self) {
         let applied = self.engine.log().applied();
         let is_known =
@@ -72,14 +73,14 @@ impl Machine {
         }
     }
 
-    /// The log is another one, and so are the answers about it.
+    /// Proposes all pending no-ops. Called when the log is replaced, which invalidates their read indexes.
     pub(super) fn ask_log_instead(&mut self) {
         for Confirming { client, change, .. } in std::mem::take(&mut self.confirming) {
             self.ask_log(Proposer::Client(client), Order::Change(change));
         }
     }
 
-    /// Questions and answers may be lost.
+    /// Times out confirmations and retries ReadIndex requests, which can be lost.
     pub(super) fn tick_confirming(&mut self) {
         self.confirming
             .iter_mut()

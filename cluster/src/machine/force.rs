@@ -1,8 +1,8 @@
-//! CLUSTER FAILOVER FORCE and TAKEOVER, said to this replica: it leads its shard when the client has its answer, or the answer
-//! says why not.
+//! CLUSTER FAILOVER FORCE and TAKEOVER on a replica. The client gets its reply once the node is primary, or an error
+//! with the reason.
 //!
-//! Where a majority answers, it decides. Where none does, the node may begin a new line of history in which it decides alone:
-//! FORCE only if nothing that was ever decided can be missing here, TAKEOVER whatever is missing.
+//! With a quorum, the promotion is a normal Raft proposal. Without one, the node may start a new generation as its only
+//! voter. FORCE does so only if the local log cannot lack a committed entry; TAKEOVER does so regardless.
 
 use super::ask::Proposer;
 use super::leader_contact::QUORUM_TIMEOUT;
@@ -13,7 +13,7 @@ use crate::record::{Generation, Identity, Takeover};
 use crate::refusal::Refusal;
 use crate::topology::{Applied, Change, Role};
 
-/// What the client has said, and the replica knows.
+/// A client's request for a forced failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Forced {
     pub(super) client: u64,
@@ -22,7 +22,7 @@ pub(super) struct Forced {
     pub(super) is_in_sync: bool,
 }
 
-/// A failover under way.
+/// A forced failover in progress.
 #[derive(Debug)]
 pub(super) struct Forcing {
     forced: Forced,
@@ -32,13 +32,13 @@ pub(super) struct Forcing {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Stage {
-    /// Until the node knows what it would change.
+    /// Waiting for the local topology to be current.
     Waiting,
-    /// The cluster has been asked; holds the takeover to record if it succeeds.
+    /// The promotion has been proposed. Holds the takeover to record if it succeeds.
     Asked(Option<Takeover>),
-    /// The answer was lost, because the node caught up from a snapshot. The topology shows whether to ask again.
+    /// The result was lost because the node caught up from a snapshot. The topology shows whether to propose again.
     Unanswered(Option<Takeover>),
-    /// A new line has begun.
+    /// The node has started a new generation.
     Begun,
 }
 
@@ -67,8 +67,8 @@ impl Machine {
         self.go_on_forcing();
     }
 
-    /// Whoever has been primary and does not know whether it still is may ask, as a replica may. One that knows it may have
-    /// lost the majority, without which nothing can be changed any more: TAKEOVER goes on without.
+    /// Whether a node that its own topology lists as primary accepts the request. It does if that topology may be
+    /// stale, and it accepts TAKEOVER to recover from a lost quorum.
     fn may_be_forced_as_primary(&self, forced: Forced) -> bool {
         !self.is_current() || (forced.is_takeover && self.contact.has_lost_quorum())
     }
@@ -129,12 +129,12 @@ impl Machine {
                 let change = Change::forced(shard, expected_epoch, node, is_takeover);
                 self.ask(Proposer::Failover, Order::Change(change));
             }
-            // It has learnt that it leads.
+            // The current topology shows that the node is already primary.
             _ => self.end_forcing(Err(Refusal::NotReplica)),
         }
     }
 
-    /// The cluster has answered.
+    /// Handles the result of the promotion proposal.
     pub(super) fn promoted(&mut self, outcome: Result<Applied, Refusal>) {
         if let Some(forcing) = &mut self.forcing
             && let Stage::Asked(takeover) | Stage::Unanswered(takeover) = forcing.stage
@@ -215,7 +215,7 @@ impl Machine {
         }
     }
 
-    /// Whether the node leads in the line that it has begun.
+    /// Completes the failover once this node is the Raft leader of the generation that it started.
     pub(super) fn look_at_forcing(&mut self) {
         let is_begun = |forcing: &Forcing| forcing.stage == Stage::Begun;
         if self.forcing.as_ref().is_some_and(is_begun) && self.engine.decides_alone() {

@@ -1,31 +1,31 @@
-//! Whether a node knows what its cluster has decided. What it finds on its disk at a start may be old by then: the others may
-//! have chosen another primary meanwhile. So it asks the leader how far the log is decided, who asks a majority in turn, and
-//! applies as much. Questions and answers may be lost, so it asks until it knows.
+//! Determines whether the local topology is current. The state recovered from disk may be stale: another primary may
+//! have been promoted in the meantime. The node therefore sends a ReadIndex request to the Raft leader and applies the
+//! log up to the returned index. It retries until it succeeds, because requests and responses can be lost.
 
 use super::Machine;
 use crate::raft::state::{decode, encode};
 use crate::switches::{Rule, is_off};
 use crate::topology::RaftId;
 
-/// Ticks between two questions (150 ms).
+/// Interval between ReadIndex requests (150 ms).
 const ASK_AGAIN: u32 = 6;
 
-/// See the module.
+/// The state of this node's ReadIndex requests.
 #[derive(Debug, Default)]
 pub(super) struct Freshness {
     is_current: bool,
-    /// Counts the questions since the start.
+    /// Number of requests since the process started.
     asked: u64,
-    /// How many of them were about earlier logs.
+    /// Requests up to this number belong to earlier logs.
     before: u64,
-    /// Ticks since the last question; none = it is due.
+    /// Ticks since the last request, or `None` if one is due.
     age: Option<u32>,
-    /// What was decided when one of the questions arrived.
+    /// The commit index from the first response.
     decided: Option<u64>,
 }
 
 impl Freshness {
-    /// The log is another one.
+    /// Starts over after the log has been replaced.
     pub(super) fn begin(&mut self) {
         *self = Freshness {
             asked: self.asked,
@@ -34,14 +34,15 @@ impl Freshness {
         };
     }
 
-    /// Somebody else leads.
+    /// Makes the next tick send a request. Called when the Raft leader changes.
     pub(super) fn hurry(&mut self) {
         self.age = None;
     }
 }
 
 impl Machine {
-    /// Whether [`Machine::topology`] was the committed one at some moment since the start and since the node has its log.
+    /// Whether [`Machine::topology`] has caught up with the commit index at least once since startup or the last log
+    /// replacement.
     pub fn is_current(&self) -> bool {
         self.freshness.is_current
     }
@@ -57,7 +58,7 @@ impl Machine {
         }
     }
 
-    /// Asks how far the log is decided; the number of the question.
+    /// Sends a ReadIndex request and returns its number.
     pub(super) fn ask_majority(&mut self) -> u64 {
         self.freshness.asked += 1;
         let question = (self.engine.id(), self.identity.start, self.freshness.asked);
@@ -65,7 +66,7 @@ impl Machine {
         self.freshness.asked
     }
 
-    /// A question was answered.
+    /// Handles a ReadIndex response.
     pub(super) fn learn_index(&mut self, question: &[u8], index: u64) {
         let Ok((id, start, number)) = decode::<(RaftId, u64, u64)>(question) else {
             return;
@@ -77,7 +78,7 @@ impl Machine {
         }
     }
 
-    /// Whether something has made it so.
+    /// Marks the topology as current once the read index is applied, or if this node commits alone.
     pub(super) fn look_at_freshness(&mut self) {
         let applied = self.engine.log().applied();
         let decided = self.freshness.decided;

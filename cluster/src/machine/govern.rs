@@ -1,4 +1,4 @@
-//! The leader's work: who is let go, who is taken in, who votes. One change of the members at a time.
+//! Membership changes on the Raft leader: removing members, admitting nodes and choosing voters, one change at a time.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use crate::raft::state::{JoinRequest, Membership, Order, Request};
 use crate::switches::{Rule, is_off};
 use crate::topology::{Change, Member, RaftId};
 
-/// Ticks between two attempts to tell somebody that it is in (1 s).
+/// Interval between notifications to members that do not replicate the log yet (1 s).
 const WELCOME_AGAIN: u32 = 40;
 
-/// Ticks for which a voter is suspected before it loses its vote (5 s).
+/// How long a voter must be unreachable before it is replaced (5 s).
 const GONE: u32 = 200;
 
 /// Membership changes that the Raft leader has yet to propose. Their senders retry, so a new leader starts with none.
@@ -71,7 +71,8 @@ impl Machine {
         }
     }
 
-    /// A name of the log whose node is gone, or has another name by now: it was dismissed while it was taken in again.
+    /// Removes a Raft ID that belongs to no member. One is left behind if a node is removed while it is being
+    /// readmitted.
     fn remove_stray(&mut self) -> bool {
         let conf = self.engine.log().conf();
         let mut names = conf.voters.iter().chain(&conf.learners);
@@ -83,7 +84,7 @@ impl Machine {
             .propose_membership(stray, &Membership::Supersede(stray))
     }
 
-    /// Whether something was begun.
+    /// Handles the next queued removal. Returns whether it started a change.
     fn dismiss_next(&mut self) -> bool {
         let Some(request) = self.membership.removals.first().cloned() else {
             return false;
@@ -94,7 +95,7 @@ impl Machine {
         };
         let Some(raft_id) = self.topology().member(node).map(|member| member.raft_id) else {
             self.membership.removals.remove(0);
-            // It is gone; the log says so to the one who asks.
+            // Already removed. A normal entry delivers that result to the proposer.
             return self.engine.propose(&request);
         };
         if raft_id == self.engine.id() {
@@ -108,7 +109,8 @@ impl Machine {
             .propose_membership(raft_id, &Membership::Dismiss(request))
     }
 
-    /// The leader itself is to go: somebody else leads first, and is asked again. Whether somebody can.
+    /// Transfers Raft leadership so that another leader can remove this node. Returns whether it took a step toward
+    /// that.
     fn step_back(&mut self) -> bool {
         let voters = self.engine.log().conf().voters.clone();
         let others = voters.iter().filter(|&&voter| voter != self.engine.id());
@@ -119,7 +121,7 @@ impl Machine {
                 self.engine.transfer(successor);
                 true
             }
-            // Nobody else votes yet.
+            // There is no other voter yet.
             None => self.promote_learner(),
         }
     }
@@ -147,7 +149,7 @@ impl Machine {
                 .state()
                 .has_joined(request.admission.node, request.admission.join) =>
             {
-                // It was taken in and has left since.
+                // The node was admitted and has left since.
                 self.membership.admissions.remove(&request.admission.node);
                 false
             }
@@ -162,14 +164,14 @@ impl Machine {
         }
     }
 
-    /// Whether the log is sent to whom it calls so. A member may have no part in it: when a line of history begins, only the
-    /// node that makes it has one.
+    /// Whether `raft_id` is a voter or a learner. A member may be neither: a new generation starts with only its
+    /// creator in the Raft configuration.
     pub(super) fn takes_part(&self, raft_id: RaftId) -> bool {
         let conf = self.engine.log().conf();
         conf.voters.contains(&raft_id) || conf.learners.contains(&raft_id)
     }
 
-    /// Those who were taken in hear it.
+    /// Sends `Accepted` to the nodes whose admission has been applied.
     pub(super) fn welcome(&mut self) {
         if !self.engine.is_leader() {
             return;
@@ -199,8 +201,8 @@ impl Machine {
         true
     }
 
-    /// Those who were taken in and have said nothing since may not have heard of it, and members without a part may not have
-    /// heard of this line.
+    /// Periodically resends `Accepted` to learners that have not responded, and invites members outside the Raft
+    /// configuration to rejoin.
     pub(super) fn welcome_again(&mut self) {
         self.membership.announcement_age += 1;
         if self.membership.announcement_age < WELCOME_AGAIN || !self.engine.is_leader() {
@@ -223,7 +225,8 @@ impl Machine {
         }
     }
 
-    /// A member says that it is one of another cluster, and no more what it has become by asking for the `join`th time, or before.
+    /// Removes a member that reports being in another cluster, unless it was admitted with a join number higher than
+    /// `join`.
     pub(super) fn let_go(&mut self, node: NodeId, join: u64) {
         let member = self.topology().member(node);
         let is_it = member.is_some_and(|member| member.join <= join);
@@ -269,7 +272,7 @@ impl Machine {
         }
     }
 
-    /// `None` if the member has not joined this generation.
+    /// Returns the member's Raft role, or `None` if it has not joined this generation.
     fn vote(&self, member: &Member) -> Option<Vote> {
         let log = self.engine.log();
         let (matched, is_active) = self.engine.progress_of(member.raft_id)?;

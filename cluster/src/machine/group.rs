@@ -1,8 +1,7 @@
-//! Replication groups: clusters of one shard that owns everything, whose nodes have no data beside it.
+//! Join rules for replication groups, which are clusters with a single shard that owns all slots.
 //!
-//! A node of a cluster that joins others keeps its slots and keys, for they have a place there. A node of a group becomes a
-//! replica, and what it had would be replaced: so it joins only as long as it has no keys. [`crate::bootstrap`] makes sure that
-//! none are written while it asks.
+//! A cluster node keeps its slots and keys when it joins. A group node becomes a replica and its data would be
+//! replaced, so it joins only while it has no keys. [`crate::bootstrap`] prevents writes during the join.
 
 use super::{JoinDirection, Machine};
 use crate::frame::{Hello, Standing};
@@ -10,7 +9,7 @@ use crate::id::{ClusterId, NodeId, ShardId};
 use crate::id_generator::IdGenerator;
 use crate::refusal::Obstacle;
 
-/// The one shard of a group: the same on all its nodes, so whoever is taken in is a replica.
+/// Derives the shard ID from the group name. It is the same on every node, so an admitted node becomes a replica.
 pub(super) fn shard(group: &str) -> ShardId {
     // FNV-1a.
     let seed = group.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -19,7 +18,7 @@ pub(super) fn shard(group: &str) -> ShardId {
     ShardId::new(IdGenerator::new(seed).id())
 }
 
-/// Who joins whom: as in a cluster, but nobody who has keys joins others.
+/// Decides which side joins the other. The cluster rules apply, except that a node with keys never joins.
 pub(super) fn judge(us: (Standing, NodeId), them: (Standing, NodeId)) -> JoinDirection {
     let (ours, theirs) = (us.0, them.0);
     match (ours.holds_data, theirs.holds_data) {
@@ -31,8 +30,8 @@ pub(super) fn judge(us: (Standing, NodeId), them: (Standing, NodeId)) -> JoinDir
 }
 
 impl Machine {
-    /// Why the node that says this cannot be taken in by this one, nor the other way round; none if one of them joins, or may after
-    /// [`Machine::gives_way_to`].
+    /// Returns why neither this node nor the sender of `hello` can join the other. Returns `None` if one can, possibly
+    /// after [`Machine::should_dissolve_for`].
     pub(crate) fn obstacle(
         &self,
         cluster: ClusterId,
@@ -50,8 +49,8 @@ impl Machine {
         have_keys.then_some(Obstacle::Keys)
     }
 
-    /// Whether this node's group, if it has no keys, should dissolve in favour of the sender's: groups that began apart become one
-    /// again. Of two without keys, the one with the smaller cluster ID stays.
+    /// Whether this node's group, if it has no keys, should dissolve and join the sender's. This reunites groups that
+    /// formed separately. If neither has keys, the one with the lower cluster ID remains.
     pub(crate) fn gives_way_to(&self, cluster: ClusterId, hello: &Hello) -> bool {
         let is_kin = hello.group.is_some() && hello.group == self.identity.group;
         let theirs = hello.standing;

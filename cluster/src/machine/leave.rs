@@ -1,4 +1,4 @@
-//! A node goes: others have forgotten it, or it was reset. It is a cluster of one again.
+//! Leaving a cluster after CLUSTER FORGET or CLUSTER RESET. The node becomes a single-node cluster again.
 
 use super::ask::Proposer;
 use super::{Machine, PATIENCE, admission, group};
@@ -31,7 +31,7 @@ impl Departure {
     }
 }
 
-/// A client that waits for the end of its CLUSTER RESET.
+/// A CLUSTER RESET in progress.
 #[derive(Debug)]
 struct Resetting {
     client: u64,
@@ -39,27 +39,28 @@ struct Resetting {
     age: u32,
 }
 
-/// Ticks without a word of the log after which a node asks whether it is still a member, and between two such questions (1 s).
+/// Interval at which a node that receives no Raft messages checks whether it is still a member (1 s).
 const LOST: u32 = 40;
-/// Ticks for which a leader that is out goes on to lead (1 s).
+/// How long a removed Raft leader remains leader (1 s).
 const FAREWELL: u32 = 40;
-/// Ticks after which a node that was taken in, and has heard nothing of the log since, is on its own again (10 s).
+/// How long an admitted node waits for Raft messages before it reverts to a single-node cluster (10 s).
 const GIVEN_UP: u32 = 400;
 
 impl Machine {
-    /// A node speaks of itself under a name of the log; whether it was removed, and is told.
+    /// Sends `Removed` to `from` if its Raft ID has been removed, and returns whether it has.
     pub(super) fn look_for(&mut self, from: NodeId, raft_id: RaftId) -> bool {
         let topology = self.topology();
         let is_member = topology.member_by_raft_id(raft_id).is_some();
         let is_gone = self.knows_the_log() && !is_member && raft_id < topology.next_raft_id();
         if is_gone {
-            // Names never come back, so even one who lags behind may say so.
+            // Raft IDs are never reused, so this is safe even on a node that lags behind.
             self.send(from, Body::Removed { raft_id });
         }
         is_gone
     }
 
-    /// A learner says nothing by itself, so nobody would tell it that it was removed while it was away.
+    /// Queries a peer when Raft messages stop. A learner sends nothing unprompted, so it would not otherwise learn that
+    /// it was removed while it was down.
     pub(super) fn tick_lost(&mut self) {
         if self.is_adopting() {
             return;
@@ -69,7 +70,8 @@ impl Machine {
             return;
         }
         if self.is_a_stranger() && silence > GIVEN_UP {
-            // It has no part in anything yet. Should it be a member after all, it will be told again, and say that it has gone.
+            // The node has not taken part in Raft yet. If it is a member after all, the leader resends `Accepted` and
+            // the node withdraws.
             return self.leave();
         }
         let raft_id = self.engine.id();
@@ -78,12 +80,12 @@ impl Machine {
         }
     }
 
-    /// Whether the node knows nobody of its cluster but the one who took it in.
+    /// Whether the node has been admitted to another cluster but has no snapshot yet, and so knows only its sponsor.
     pub(super) fn is_a_stranger(&self) -> bool {
         !self.knows_the_log() && self.topology().cluster != self.identity.cluster
     }
 
-    /// One of those who may know more than this node; with each turn another one.
+    /// Picks a peer that may have newer state, round-robin by `attempt`.
     pub(super) fn somebody(&self, turn: u32) -> Option<(NodeId, Option<Address>)> {
         let mut known = Vec::new();
         if !self.knows_the_log() {
@@ -99,7 +101,8 @@ impl Machine {
         known.into_iter().nth(turn as usize % count)
     }
 
-    /// Whether the log has a place for this node; which, is remembered.
+    /// Returns whether the topology lists this node under its current Raft ID, and if so records whether it is a
+    /// replica.
     pub(super) fn note_place(&mut self) -> bool {
         let member = self.topology().member(self.identity.node);
         let is_member = member.is_some_and(|member| member.raft_id == self.engine.id());
@@ -110,12 +113,13 @@ impl Machine {
         is_member
     }
 
-    /// Whether the log says that this node is out of it.
+    /// Leaves the cluster if the applied log has removed this node.
     pub(super) fn look_at_myself(&mut self) {
         if self.note_place() || !self.knows_the_log() {
             return;
         }
-        // One that leads goes on for a while: of two voters the other cannot learn from anybody else that this is decided.
+        // A leader stays for a while: with two voters, the other one can only learn from it that the removal is
+        // committed.
         if self.engine.is_leader() {
             self.departure.farewell.get_or_insert(FAREWELL);
         } else {
@@ -133,7 +137,7 @@ impl Machine {
         }
     }
 
-    /// The node is out: it is a cluster of one again.
+    /// Leaves the cluster and completes a pending CLUSTER RESET.
     pub(super) fn leave(&mut self) {
         let resetting = self.departure.resetting.take();
         let is_hard = resetting
@@ -142,7 +146,7 @@ impl Machine {
         self.refound(is_hard, resetting.map(|resetting| resetting.client));
     }
 
-    /// Begins a cluster of one; who waits for that is told.
+    /// Starts a new single-node cluster, and replies to `client` once it is durable.
     fn refound(&mut self, is_hard: bool, client: Option<u64>) {
         self.asks.forget_leaving();
         let shard = self.identity.shard;
@@ -168,8 +172,8 @@ impl Machine {
         let mut topology = match is_hard {
             true => Topology::alone(identity.cluster, identity.shard, admission),
             false => {
-                // The last that it has heard may be decided, though it was stopped before it heard that.
-                // A group removes only replicas, whatever role this node last knew of.
+                // Unapplied entries count too: they may have been committed while the node was down. A group removes
+                // only replicas, whatever role this node last knew of.
                 let was_removed =
                     identity.group.is_some() && client.is_none() && !self.is_a_stranger();
                 let follows = self.departure.follows
@@ -182,7 +186,7 @@ impl Machine {
         if identity.group.is_some() && topology.owns_keys(identity.node) {
             topology.own_everything(identity.node);
         }
-        // What it leaves was never complete.
+        // A layout is still set only if the old cluster never finished forming. It carries over.
         topology.plan(self.topology().layout());
         let log = Engine::first_log(1, State::new(topology));
         self.begin_log(identity, log, Vec::new(), client);
@@ -209,7 +213,7 @@ impl Machine {
         };
         resetting.age += 1;
         if resetting.age > PATIENCE {
-            // It leaves without the others' word.
+            // Leave without waiting for the removal to commit.
             self.asks.forget();
             self.leave();
         }

@@ -1,14 +1,15 @@
-//! Lines of history: a forced failover begins a new one, and the highest wins everywhere.
+//! Competing generations. A forced failover without a quorum starts a new generation of the Raft log, and the highest
+//! one wins.
 //!
 //! ```text
-//!   A was away; B has begun line 2
-//!   A ── anything of line 1 ──▶ B
-//!   A ◀── Call (line 2) ─────── B      A gives its log up, and remembers why
-//!   A ── Join ────────────────▶ B      ... until it is in: under a new name, as one that knows nothing
+//!   A was unreachable; B has started generation 2
+//!   A ── any frame (generation 1) ──▶ B
+//!   A ◀── Rejoin (generation 2) ───── B    A abandons its log and persists the newer generation
+//!   A ── Join ──────────────────────▶ B    retried until A is admitted, with a new Raft ID and an empty log
 //! ```
 //!
-//! A frame of another line is answered, and never obeyed. Who makes a line calls the members that have no part in it yet, or
-//! two that have both been forced would never hear of each other.
+//! Raft messages and proposals from another generation are never processed. The leader of a new generation contacts the
+//! members that have not joined it; otherwise two nodes that were both forced would never find each other.
 
 use super::{Effect, Machine, Pending};
 use crate::frame::Body;
@@ -16,12 +17,12 @@ use crate::id::{ClusterId, NodeId};
 use crate::record::{self, Generation, Identity, Joining};
 
 impl Machine {
-    /// Whether the node has given its log up for a higher line.
+    /// Whether the node has abandoned its log for a higher generation.
     pub(super) fn is_superseded(&self) -> bool {
         self.identity.superior.is_some()
     }
 
-    /// A frame of this cluster says which line its sender is in.
+    /// Compares the generation of a frame from this cluster with the local one, and makes the lower side rejoin.
     pub(super) fn compare_lines(&mut self, from: NodeId, line: Generation, body: &Body) {
         let own = self.identity.generation;
         if line > self.identity.superior.unwrap_or(own) {
@@ -31,8 +32,9 @@ impl Machine {
         }
     }
 
-    /// Who may be asked to be taken in by the line of which `from` speaks; nobody, if `from` has no right to speak for this
-    /// cluster. A node that was let go goes on under its name until it hears of that, and may be forced meanwhile.
+    /// Returns the node through which to join `generation`, or `None` if neither the sender nor the generation's
+    /// creator is known. A removed node keeps the cluster ID until it learns of its removal, and may be forced in the
+    /// meantime.
     fn gate(&self, from: NodeId, line: Generation) -> Option<Joining> {
         let member = |node: NodeId| {
             let address = self.topology().member(node)?.address.clone();
@@ -43,7 +45,7 @@ impl Machine {
         member(from).or(sponsor).or_else(|| member(line.maker))
     }
 
-    /// There is a higher line: the node's own log counts no more, whatever it holds.
+    /// Abandons the local log, whatever it contains, and starts joining the higher generation.
     fn give_up(&mut self, by: NodeId, line: Generation) {
         let Some(joining) = self.gate(by, line) else {
             self.dropped += 1;
@@ -63,20 +65,20 @@ impl Machine {
         self.persist(vec![identity], Pending::Nothing);
     }
 
-    /// A line counts on this node. It may have gone back to before the node was let go.
+    /// Handles an invitation to rejoin. The sender's generation may have branched off before this node was removed.
     pub(super) fn called(&mut self, by: NodeId, cluster: ClusterId) {
         if self.is_adopting() {
             return self.tell_legacy(by);
         }
         if cluster != self.identity.cluster {
-            // What it is asking for right now may become true.
+            // Do not withdraw the join in progress, which may still succeed.
             let Identity { join, joining, .. } = &self.identity;
             let join = join.saturating_sub(u64::from(joining.is_some()));
             self.send(by, Body::Elsewhere { join });
         }
     }
 
-    /// The node is no member of the line that it wants to be in.
+    /// Leaves the cluster because the generation that this node tried to join has removed it.
     pub(super) fn dismissed(&mut self, line: Generation, join: u64) {
         let superior = self.identity.superior;
         let is_meant = superior.is_some_and(|superior| line >= superior);

@@ -1,14 +1,14 @@
-//! How two clusters become one: CLUSTER MEET.
+//! CLUSTER MEET and the join protocol.
 //!
 //! ```text
-//!   A ── Hello ──▶ B        each says how many it is and whether it holds data
-//!   A ◀── Hello ── B        both come to the same judgement: one of them joins the other
-//!   A ── Join ──▶ B         ... and asks again until it is in
-//!   A ◀─ Accepted ─ B       the name under which it takes part; it forgets its own log, and gets a snapshot of the other
+//!   A ── Hello ─────▶ B    each side reports its member count and whether it holds data
+//!   A ◀── Hello ───── B    both compute the same join direction
+//!   A ── Join ──────▶ B    retried until A is admitted; B is its sponsor
+//!   A ◀── Accepted ── B    carries A's Raft ID; A discards its log and receives a snapshot
 //! ```
 //!
-//! A node that is alone joins the other side; `merge.rs` handles two clusters of several nodes. A joining node admits no
-//! other node, so none is left behind in a log that has ended.
+//! A single node joins the other side; `merge.rs` handles two clusters of several nodes. A joining node admits no other
+//! node, so none is left behind in a discarded log.
 
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -23,22 +23,22 @@ use crate::refusal::Refusal;
 use crate::slot::SlotSet;
 use crate::topology::{Address, Applied, RaftId, Role};
 
-/// Ticks for which a node asks to be taken in before it would ask others (30 s).
+/// How long a node tries to join one cluster before it considers another (30 s).
 const LOYALTY: u32 = 1200;
-/// Ticks for which a node asks one sponsor before it turns to another member of the same cluster (1 s).
+/// How long a node tries one sponsor before it switches to another member of the same cluster (1 s).
 const SPONSOR_TIMEOUT: u32 = 40;
-/// Ticks for which MEET waits once the other node has replied (20 s). Admissions are serial, and slow on a busy machine.
+/// Timeout of MEET once the other node has replied (20 s). Admissions are serial, and slow on a busy host.
 const ADMISSION: u32 = 800;
-/// Clients whose MEET waits.
+/// Maximum number of pending MEET commands.
 const MEETINGS_MAX: usize = 1024;
 
-/// A client waits until the node at an address is in the same cluster as this one.
+/// A CLUSTER MEET that waits until the target node and this one are in the same cluster.
 #[derive(Debug)]
 pub(super) struct Meeting {
     client: u64,
     ip: IpAddr,
     bus_port: u16,
-    /// Once it has answered.
+    /// The target's ID, once it has replied.
     node: Option<NodeId>,
     age: u32,
 }
@@ -54,11 +54,11 @@ impl Meeting {
 pub(super) struct JoinAttempt {
     /// Ticks since the attempt started.
     age: u32,
-    /// The sponsor's cluster, if the attempt started with a greeting.
+    /// The sponsor's cluster, if the attempt started with a `Hello`.
     cluster: Option<ClusterId>,
 }
 
-/// Who joins whom.
+/// Which side of a MEET joins the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JoinDirection {
     WeJoin,
@@ -73,7 +73,7 @@ pub(super) fn judge(us: (Standing, NodeId), them: (Standing, NodeId)) -> JoinDir
         (true, false) => return JoinDirection::TheyJoin,
         (false, false) => {}
     }
-    // Who holds data stays, then who has the higher epoch, then the smaller name.
+    // The side that holds data stays. Ties go to the higher epoch, then to the lower node ID.
     let weight = |(standing, _): (Standing, NodeId)| (standing.holds_data, standing.epoch);
     match weight(us).cmp(&weight(them)).then(them.1.cmp(&us.1)) {
         Ordering::Less => JoinDirection::WeJoin,
@@ -96,7 +96,7 @@ impl Machine {
         self.dial(ip, bus_port);
     }
 
-    /// A greeting that makes the node at `ip` join if it is alone. Unlike MEET, it never starts a merge.
+    /// Returns a `Hello` that makes the node at `ip` join if it is alone. Unlike MEET, it never starts a merge.
     pub fn invitation(&self, ip: IpAddr) -> Frame {
         self.frame(self.introduction(Some(ip), false))
     }
@@ -129,7 +129,7 @@ impl Machine {
         }
     }
 
-    /// Members tell each other where they see each other.
+    /// Sends a newly connected member a `Hello` with its observed source IP.
     pub(super) fn greet(&mut self, node: NodeId, seen: IpAddr) {
         if self.topology().member(node).is_some() {
             let hello = self.introduction(Some(seen), false);
@@ -152,7 +152,7 @@ impl Machine {
         }
         let is_kin = hello.group == self.identity.group;
         let is_ours = cluster == self.identity.cluster;
-        // Of those who wait for others nobody takes anybody in.
+        // Nodes that are still waiting for an adoption do not admit each other.
         let waits = self.is_adopting() && hello.standing.members <= 1;
         let (us, them) = (
             (self.standing(), self.identity.node),
@@ -190,7 +190,7 @@ impl Machine {
         }
     }
 
-    /// Whoever waits for that node waits in vain.
+    /// Fails every pending MEET that targets `from`.
     pub(super) fn refuse(&mut self, from: NodeId, refusal: &Refusal) {
         let is_it = |meeting: &Meeting| meeting.node == Some(from);
         let refused: Vec<Meeting> = self
@@ -209,7 +209,7 @@ impl Machine {
         address: &Address,
         seen: Option<IpAddr>,
     ) {
-        // Where it has asked it may be counted in already: it goes elsewhere only if nothing comes of that.
+        // The first cluster may already have admitted this node, so try another only after a timeout.
         let asks = self.identity.joining.is_some() && self.join_attempt.age < LOYALTY;
         if !asks && self.may_begin_joining() && (self.is_alone() || self.is_adopting()) {
             self.persist_joining(sponsor(by, address, seen));
@@ -229,7 +229,7 @@ impl Machine {
         }
     }
 
-    /// A change that is acknowledged must come along into the other cluster, so none may be pending.
+    /// Whether no change is pending. An acknowledged change must carry over into the other cluster.
     pub(super) fn may_begin_joining(&self) -> bool {
         !self.asks.is_under_way() && !self.membership.has_admissions()
     }
@@ -239,10 +239,10 @@ impl Machine {
         self.identity.joining = Some(joining);
         self.join_attempt = JoinAttempt::default();
         if self.is_adopting() {
-            // It has had no part in any log, so a number may be used again.
+            // The node has never been in a Raft log, so reusing a join number is safe.
             return;
         }
-        // The number must not be used again.
+        // Persist the join number so that it is never reused.
         let identity = crate::record::of_identity(&self.identity);
         self.persist(vec![identity], super::Pending::Nothing);
     }
@@ -268,7 +268,8 @@ impl Machine {
         }
     }
 
-    /// A node wants to be taken in; by this line or a higher one of its own cluster, if `line` is given.
+    /// Handles a join request. If `target_generation` is set, the sender is rejoining its own cluster and needs at
+    /// least that generation.
     pub(super) fn join(
         &mut self,
         mut applicant: JoinRequest,
@@ -292,17 +293,17 @@ impl Machine {
         let join = applicant.admission.join;
         let member = self.topology().member(node);
         match member.map(|member| (member.join.cmp(&join), self.takes_part(member.raft_id))) {
-            // It did not hear that it is in.
+            // The node missed its `Accepted`.
             Some((Ordering::Equal, true)) => {
                 self.welcome_one(node, join);
             }
             // A copy of an old request must not remove a live member.
             Some((Ordering::Greater, _)) => {}
-            // It was let go while it was in a lower line.
+            // The node was removed while it was in a lower generation.
             None if line.is_some() && self.topology().has_left(node) => {
                 self.send(node, Body::Dismissed { join });
             }
-            // It has left since.
+            // The node was admitted and has left since.
             None if self.engine.state().has_joined(node, join) => {}
             Some((Ordering::Less | Ordering::Equal, _)) | None => self.request_admission(applicant),
         }
@@ -316,7 +317,7 @@ impl Machine {
         raft_id: RaftId,
         join: u64,
     ) {
-        // Whom it asked may have joined others since, and passed the request on.
+        // The sponsor may have joined another cluster since and forwarded the request.
         let is_own = cluster == self.identity.cluster;
         let is_fit = match self.identity.superior {
             Some(superior) => is_own && generation >= superior,
@@ -327,7 +328,7 @@ impl Machine {
             return;
         }
         if !is_awaited && self.is_adopting() {
-            // It was started again, and has forgotten that it asked.
+            // The node has restarted since it sent the request, which was not persisted.
             return self.tell_legacy(by);
         }
         if !is_awaited {
@@ -346,10 +347,10 @@ impl Machine {
             superior: None,
             ..self.identity.clone()
         };
-        // Until the first snapshot is here, the node shows what it was.
+        // The node reports its old topology until the first snapshot arrives.
         let mut state = self.engine.state().clone();
         if self.is_adopting() {
-            // It has been with these nodes before.
+            // The adopted topology already describes the new cluster.
             state.topology.cluster = cluster;
         }
         let log = Engine::empty_log(state);
@@ -396,7 +397,7 @@ impl Machine {
             let turn = self.join_attempt.age / AGAIN;
             let (by, address) = (joining.by, Some(joining.address));
             let elsewhere = self.somebody(turn / 2).filter(|_| self.is_superseded());
-            // Who has told of a higher line may be gone by now; others may be in it.
+            // The node that reported the higher generation may be down, so alternate with other members.
             let (to, address) = match elsewhere {
                 Some(elsewhere) if turn % 2 == 1 => elsewhere,
                 _ => (by, address),
@@ -407,7 +408,7 @@ impl Machine {
         self.join_attempt.age = self.join_attempt.age.wrapping_add(1);
     }
 
-    /// Whoever is in the same cluster now has been met.
+    /// Completes every pending MEET whose target is now a member.
     pub(super) fn look_at_meetings(&mut self) {
         let members = self.topology();
         let is_met = |meeting: &Meeting| {

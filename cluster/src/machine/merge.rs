@@ -18,7 +18,7 @@ use crate::slot::{SLOTS, SlotSet};
 use crate::switches::{Rule, is_off};
 use crate::topology::{Role, Topology};
 
-/// How far the other members of a moving cluster are.
+/// The progress of the other members of a moving cluster.
 #[derive(Debug, Default)]
 pub(super) struct MergeProgress {
     /// The applied index of each member that has stopped proposing.
@@ -131,7 +131,7 @@ impl Machine {
         }
     }
 
-    /// Reports this node's progress to its peers. Returns the node to ask for admission, once it is this node's turn.
+    /// Reports this node's progress to its peers. Returns the sponsor to join through, once it is this node's turn.
     pub(super) fn advance_merge(&mut self, via: &Joining) -> Option<Joining> {
         let (myself, applied) = (self.identity.node, self.applied());
         if self.merge.durable != applied {

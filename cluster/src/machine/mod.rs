@@ -1,27 +1,35 @@
-//! One node's part in the cluster: events in, ordered effects out.
+//! One node's cluster state machine: events in, ordered effects out.
 //!
 //! ```text
-//!   Event ──▶ inbox.rs ▶ mod.rs ─┬─▶ meet.rs     who joins whom, and how
-//!    (waits while the disk       ├─▶ address.rs  where this node is reached
-//!                                ├─▶ adopt.rs    the cluster that Redis has left
-//!     has something to keep)     ├─▶ ask.rs      what this node wants of the cluster, until it is done
-//!                                ├─▶ confirm.rs  what it wants and has already
-//!                                ├─▶ govern.rs   the leader: who takes part, who votes
-//!                                ├─▶ placement.rs  which members should vote
-//!                                ├─▶ merge.rs    two clusters of several nodes become one
-//!                                ├─▶ group.rs    what is different in a replication group
-//!                                ├─▶ leave.rs    out of the cluster, and alone again
-//!                                ├─▶ force.rs    a failover without the primary
-//!                                ├─▶ takeover.rs  takeovers that another generation would undo
-//!                                ├─▶ lines.rs    other lines of history
-//!                                ├─▶ freshness.rs  whether this node knows what was decided
-//!                                ├─▶ pace.rs     how fast time passes for the log
-//!                                └─▶ turns.rs    raft/, the log, turn by turn
-//!                                      │
-//!   Effect ◀── Persist, and when that is done: Send, Changed, Answer
+//!   Event ──▶ inbox ──▶ Machine ──▶ ready ──▶ Effect: Persist, then Send, Changed, Reply
 //! ```
 //!
-//! While something is on its way to the disk no other event is looked at: nothing is said that rests on what may be lost.
+//! No event is processed while a write is in flight, so no message or reply depends on state that a crash could lose.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `address` | this node's own address |
+//! | `adoption` | taking over a Redis cluster from its `nodes.conf` files |
+//! | `assignment` | the role of the data plane |
+//! | `departure` | leaving after CLUSTER FORGET or RESET |
+//! | `forced_failover` | CLUSTER FAILOVER FORCE and TAKEOVER |
+//! | `generation` | rejoining a higher generation |
+//! | `group` | join rules for replication groups |
+//! | `inbox` | events deferred during a write |
+//! | `leader_contact` | time since the last contact with a Raft leader |
+//! | `meet` | CLUSTER MEET and the join protocol |
+//! | `membership` | admissions, removals and voter changes on the Raft leader |
+//! | `merge` | merging two clusters of several nodes |
+//! | `no_ops` | confirming changes that are already in effect |
+//! | `peers` | reachability, zones and Raft IDs of peers |
+//! | `placement` | choosing the voters |
+//! | `proposals` | queueing and retrying this node's proposals |
+//! | `read_index` | whether the local topology is current |
+//! | `ready` | the Raft `Ready` loop and log replacement |
+//! | `status` | read-only views of the Raft state |
+//! | `store` | what the metadata store holds, and the write in flight |
+//! | `takeover` | repeating a takeover that another generation undid |
+//! | `tick_rate` | slowing the Raft clock on a slow disk |
 
 mod address;
 mod adopt;
@@ -79,53 +87,54 @@ use crate::refusal::Refusal;
 use crate::switches::{Rule, is_off};
 use crate::topology::{Address, Admission, Applied, Kind, Layout, Topology};
 
-/// Milliseconds that an [`Event::Tick`] stands for.
+/// Duration of one [`Event::Tick`] in milliseconds.
 pub const TICK_MS: u64 = 25;
-/// Ticks between two attempts (200 ms), and after which a client is told that it is in vain (5 s).
+/// The retry interval (200 ms), and the timeout of a client's request (5 s).
 const AGAIN: u32 = 8;
 const PATIENCE: u32 = 200;
 
-/// What happens to a machine.
+/// An input to the state machine.
 #[derive(Debug, Clone)]
 pub enum Event {
     /// [`TICK_MS`] have passed.
     Tick,
-    /// A frame of another node; `seen` = the address that it came from.
+    /// A frame has arrived from another node.
     Received { frame: Frame, seen: Option<IpAddr> },
-    /// What [`Effect::Persist`] with this number has asked for is durable.
+    /// The [`Effect::Persist`] with this number is durable.
     Persisted { number: u64 },
-    /// A client wants something changed; [`Effect::Answer`] follows.
+    /// A client proposes a change; [`Effect::Reply`] follows.
     Propose { client: u64, order: Order },
-    /// CLUSTER MEET; [`Effect::Answer`] follows.
+    /// CLUSTER MEET; [`Effect::Reply`] follows.
     Meet {
         client: u64,
         ip: IpAddr,
         bus_port: u16,
     },
-    /// CLUSTER RESET; [`Effect::Answer`] follows.
+    /// CLUSTER RESET; [`Effect::Reply`] follows.
     Reset { client: u64, is_hard: bool },
-    /// CLUSTER FAILOVER FORCE or TAKEOVER, said to this node; [`Effect::Answer`] follows. `is_in_sync` = it has every write
-    /// that was acknowledged.
+    /// CLUSTER FAILOVER FORCE or TAKEOVER; [`Effect::Reply`] follows. `is_in_sync` is true if this node has every
+    /// acknowledged write.
     Force {
         client: u64,
         is_takeover: bool,
         is_in_sync: bool,
     },
-    /// The failure detector hears nothing of this node any more, or hears it again.
+    /// The failure detector reports that `node` has become unreachable, or reachable again.
     Silent { node: NodeId, is_silent: bool },
-    /// There is a link to this node, which comes from there.
+    /// A cluster bus link to `node` is up.
     LinkUp { node: NodeId, seen: IpAddr },
-    /// Nothing can be sent to this node at present.
+    /// The last cluster bus link to `node` has closed.
     LinkLost { node: NodeId },
-    /// The process that this node was is known to have ended: a leader need not be waited for.
+    /// The process of `node` is known to have exited. If it was the Raft leader, an election need not wait for the
+    /// timeout.
     ProcessEnded { node: NodeId },
-    /// The node is reached here from now on; without an IP, where others see it.
+    /// This node's configured address has changed. Without an IP, the one that peers observe is used.
     Readdressed(Address),
-    /// The node is reached at [`Machine::doubted_address`] all the same.
+    /// This node has reached itself at [`Machine::unconfirmed_address`].
     FoundItself,
-    /// Whether the node has keys: whoever has some stays when two meet.
+    /// Whether this node has keys, which affects the join direction of a MEET.
     HoldsKeys(bool),
-    /// Join the group of this node, whose history contains all local data.
+    /// Join the group of `via`, whose history contains all local data.
     Join {
         via: NodeId,
         cluster: ClusterId,
@@ -138,50 +147,50 @@ pub enum Event {
     Synced(Lineage),
 }
 
-/// What a machine wants done, in this order.
+/// An output of the state machine. The caller must execute effects in order.
 #[derive(Debug, Clone)]
 pub enum Effect {
-    /// Make these durable, all or none, then say [`Event::Persisted`]. Never two at a time.
+    /// Write these records atomically and durably, then deliver [`Event::Persisted`]. At most one write is in flight.
     Persist {
         number: u64,
         writes: Vec<Write>,
-        /// A crash may as well leave only some of them.
+        /// If true, atomicity is not required: a crash may keep only some of the writes.
         are_independent: bool,
     },
-    /// To a node. The address is the one that the cluster knows; none = answer on the link that it has come over.
+    /// Send a frame to a node. If `address` is `None`, use the link that the node opened.
     Send {
         to: NodeId,
         address: Option<Address>,
         frame: Frame,
     },
-    /// To an address of which no more is known.
+    /// Send a frame to an address whose node ID is unknown.
     Dial {
         ip: IpAddr,
         bus_port: u16,
         frame: Frame,
     },
-    /// [`Machine::topology`], [`Machine::identity`], [`Machine::is_current`] or who leads is another one.
+    /// [`Machine::topology`], [`Machine::identity`], [`Machine::is_current`] or the Raft leader has changed.
     Changed,
-    /// A client's request is done, or not.
+    /// Return the result of a request to its client.
     Answer {
         client: u64,
         outcome: Result<Applied, Refusal>,
     },
-    /// The node must end at once, and not be started again with these records.
+    /// The node must exit immediately and must not be restarted with these records.
     Halt { reason: String },
 }
 
-/// Whom a fresh machine works for.
+/// Settings for a node that has no stored state.
 #[derive(Debug, Clone)]
 pub struct Founder {
     pub node: NodeId,
     pub kind: Kind,
     pub address: Address,
-    /// Of this replication group: whatever there is belongs to one shard. None = a cluster.
+    /// The name of the replication group, or `None` in cluster mode.
     pub group: Option<String>,
-    /// What the cluster is to be when enough nodes have joined; none = CLUSTER commands say it.
+    /// The layout to apply once enough nodes have joined, or `None` if CLUSTER commands set up the cluster.
     pub layout: Option<Layout>,
-    /// Decides all its random choices.
+    /// RNG seed.
     pub seed: u64,
 }
 
@@ -208,7 +217,7 @@ pub struct Machine {
     peers: Peers,
     contact: LeaderContact,
     freshness: Freshness,
-    /// The last reported value of [`Machine::may_be_deposed`].
+    /// The last reported value of [`Machine::pending_demotions`].
     deposable: BTreeSet<NodeId>,
 
     // Operations in progress.
@@ -224,7 +233,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A cluster of one that nobody has heard of; with what it wants done first.
+    /// Creates a new single-node cluster. Returns the state machine and its initial effects.
     pub fn found(founder: Founder) -> (Machine, Vec<Effect>) {
         let mut ids = IdGenerator::new(founder.seed);
         let (cluster, own) = (ClusterId::new(ids.id()), ShardId::new(ids.id()));
@@ -261,7 +270,7 @@ impl Machine {
         (machine, effects)
     }
 
-    /// Goes on where the records end.
+    /// Restores the state machine from its stored records.
     pub fn recover(
         records: &Records,
         address: Address,
@@ -330,22 +339,22 @@ impl Machine {
         &self.identity
     }
 
-    /// What the cluster looks like from here.
+    /// Returns the topology as of the last applied entry.
     pub fn topology(&self) -> &Topology {
         &self.engine.state().topology
     }
 
-    /// Where this node's data comes from.
+    /// Returns where this node's data comes from.
     pub fn provenance(&self) -> Provenance {
         self.notes.provenance
     }
 
-    /// Frames that could not be obeyed, since the start.
+    /// Returns the number of frames dropped since startup.
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// Takes an event; returns what is to be done now.
+    /// Processes an event and returns the effects to execute.
     pub fn handle(&mut self, event: Event) -> Vec<Effect> {
         match event {
             Event::Persisted { number } if self.store.awaits(number) => {
@@ -359,8 +368,8 @@ impl Machine {
                 self.pump();
             }
         }
-        // What has waited is looked at as a whole, and written down at once: one by one it could take longer than it takes others
-        // to send more.
+        // Process deferred events as a batch with a single write. With one write each, they could arrive faster than
+        // they are drained.
         while let Some(event) = self.next_event() {
             self.obey(event);
             while let Some(event) = self.next_event() {
@@ -439,7 +448,7 @@ impl Machine {
         self.tick_asks();
         self.tick_confirming();
         self.tick_meetings();
-        // Each of these may end the log that the others are about.
+        // Each of these can start replacing the log, after which the rest must not run.
         let ends = [
             Self::tick_adoption,
             Self::tick_reset,
@@ -454,7 +463,7 @@ impl Machine {
         }
     }
 
-    /// Whether the log has begun: between the word that a node is in and its first snapshot it has not.
+    /// Whether the node has applied any of its log. False between admission and the first snapshot.
     fn knows_the_log(&self) -> bool {
         self.engine.log().applied() > 0
     }
@@ -536,7 +545,7 @@ impl Machine {
         self.effects.push(Effect::Answer { client, outcome });
     }
 
-    /// What this node says, within its cluster and generation.
+    /// Wraps `body` in a frame with this node's ID, cluster and generation.
     pub fn frame(&self, body: Body) -> Frame {
         Frame {
             version: VERSION,

@@ -1,40 +1,41 @@
-//! How fast time passes for the log. While the disk has something to keep, a node hears nobody and says nothing; on a disk that
-//! takes as long as an election does, every leader would be given up for its silence before anything is decided, and every new
-//! term would be one more thing to keep. So the log's time passes the slower the longer the disk takes: others are given several
-//! writes' time to answer. On a disk that takes less than four ticks nothing changes, and nothing on one that is slow now and
-//! then: where it is quick again, a primary that is gone must be replaced as soon as ever.
+//! Slows the Raft clock on a slow disk.
 //!
-//! Each node goes by its own disk. A leader whose disk alone is slow is given up by the others, as it should be.
+//! A node processes no messages while a write is in flight. If writes took as long as the election timeout, every
+//! leader would time out before it committed anything, and every new term would cost another write. Raft ticks are
+//! therefore stretched so that peers have the duration of several writes to respond. Writes shorter than four ticks
+//! have no effect, and neither do occasional slow ones: failover must be as fast as usual once the disk recovers.
+//!
+//! Each node measures its own disk, so a leader is still replaced if only its disk is slow.
 
-/// The log's time passes once in as many ticks as a quarter of a write takes: it waits for a leader for eleven or more.
+/// A write spans at most this many Raft ticks. The election timeout is eleven or more.
 const PARTS: u32 = 4;
-/// What a write takes counts up to this (2 s): a process that stood still for longer says nothing of its disk.
+/// Cap on a measured write duration (2 s). A longer one suggests a suspended process rather than a slow disk.
 const MOST: u32 = 80;
-/// So many writes in a row show how slow a disk is.
+/// Number of consecutive writes that must be slow.
 const WRITES: usize = 3;
-/// Ticks without a write after which nothing is known of the disk (10 s).
+/// The samples are discarded after this long without a write (10 s).
 const FORGET: u32 = 400;
 
-/// See the module.
+/// Decides which ticks are passed on to Raft.
 #[derive(Debug, Default)]
 pub(super) struct TickRate {
-    /// Ticks that each of the last writes has taken.
+    /// Durations of the most recent writes, in ticks.
     writes: [u32; WRITES],
-    /// Ticks since the last of them.
+    /// Ticks since the last write.
     age: u32,
-    /// Ticks since the log's time passed.
+    /// Ticks since the last Raft tick.
     passed: u32,
 }
 
 impl TickRate {
-    /// The disk is done, after so many ticks.
+    /// Records the duration of a completed write.
     pub(super) fn wrote(&mut self, ticks: u32) {
         self.writes.rotate_right(1);
         self.writes[0] = ticks.min(MOST);
         self.age = 0;
     }
 
-    /// A tick; whether it is one for the log.
+    /// Advances by one tick and returns whether Raft should tick too.
     pub(super) fn tick(&mut self) -> bool {
         self.age += 1;
         if self.age >= FORGET {

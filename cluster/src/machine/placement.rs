@@ -15,12 +15,12 @@ const LARGE: usize = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Liveness {
     Reachable,
-    /// It may be restarting.
+    /// Unreachable for a short time; it may be restarting.
     Silent,
     Dead,
 }
 
-/// A member's part in Raft.
+/// A member's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Vote {
     Leader,
@@ -64,7 +64,7 @@ impl<'a> Placement<'a> {
         Placement { voters, learners }
     }
 
-    /// The next step toward the best set of voters, and the member that it concerns.
+    /// Returns the next change toward the best set of voters, and the member that it affects.
     pub(super) fn next_change(&self) -> Option<(RaftId, Membership)> {
         let promote = |id| (id, Membership::Promote(id));
         let wanted = self.wanted();
@@ -83,7 +83,7 @@ impl<'a> Placement<'a> {
             .then(|| self.better_placed_learner().map(promote))?
     }
 
-    /// The learner to promote next.
+    /// Returns the learner to promote next.
     pub(super) fn best_learner(&self) -> Option<RaftId> {
         self.eligible()
             .min_by_key(|it| self.rank(it))
@@ -100,7 +100,8 @@ impl<'a> Placement<'a> {
             .filter(|it| (it.vote, it.liveness) == (Vote::Eligible, Liveness::Reachable))
     }
 
-    /// Failures never reduce the voters below three: two voters follow other rules (`two-node-policy`).
+    /// Returns the target number of voters. Failures never reduce it below three, because different rules apply to two
+    /// voters (`two-node-policy`).
     fn wanted(&self) -> usize {
         let all = self.voters.iter().chain(&self.learners);
         let live = all.clone().filter(|it| it.liveness != Liveness::Dead);
@@ -113,7 +114,7 @@ impl<'a> Placement<'a> {
             .unwrap_or(LARGE)
     }
 
-    /// How many voters share the zone and the host of `member`, not counting the voter `without`.
+    /// Counts the voters that share the zone and the host of `member`, excluding the voter `without`.
     fn crowding(&self, member: &Candidate<'_>, without: RaftId) -> (usize, usize) {
         if is_off(Rule::VotersAreSpread) {
             return (0, 0);
@@ -129,7 +130,8 @@ impl<'a> Placement<'a> {
         )
     }
 
-    /// The lowest is the best voter. Among equally placed members, witnesses and shards with few voters are preferred.
+    /// Returns a sort key; the lowest is the best voter. Among equally placed members, witnesses and shards with few
+    /// voters are preferred.
     fn rank(&self, candidate: &Candidate<'_>) -> ((usize, usize), bool, usize, RaftId) {
         let Member {
             raft_id,
@@ -150,7 +152,8 @@ impl<'a> Placement<'a> {
         )
     }
 
-    /// A learner that would be less crowded than the voter it replaces. Each such swap lowers the total, so swaps cannot cycle.
+    /// Returns a learner that would share its zone or host with fewer voters than the voter it replaces. Each such swap
+    /// lowers the total, so swaps cannot cycle.
     fn better_placed_learner(&self) -> Option<RaftId> {
         let improves = |learner: &&Candidate<'_>| {
             self.followers()
@@ -163,7 +166,8 @@ impl<'a> Placement<'a> {
     }
 }
 
-/// The largest number of voters that can survive the loss of any one domain; `None` with fewer than three domains.
+/// Returns the largest number of voters that can survive the loss of any one failure domain, or `None` with fewer than
+/// three domains.
 fn voters_for_domains<D: Ord>(domains: impl Iterator<Item = D>) -> Option<usize> {
     let mut sizes = BTreeMap::new();
     domains.for_each(|domain| *sizes.entry(domain).or_insert(0) += 1);

@@ -1,4 +1,4 @@
-//! What a machine tells of itself and of its peers.
+//! Read-only views of the Raft and membership state.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::id::{NodeId, ShardId};
 use crate::record::Generation;
 use crate::topology::{RaftId, Role};
 
-/// CLUSTER VOTERS: who votes, who leads, what is committed.
+/// The Raft status that CLUSTER VOTERS reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voters {
     pub generation: Generation,
@@ -17,13 +17,13 @@ pub struct Voters {
     pub leader: Option<NodeId>,
     pub voters: Vec<NodeId>,
     pub learners: Vec<NodeId>,
-    /// Indexes of the log.
+    /// The commit index.
     pub committed: u64,
     pub applied: u64,
 }
 
 impl Machine {
-    /// See [`Voters`]. Nodes are in the order in which they were taken in.
+    /// Returns the Raft status, with nodes in order of admission.
     pub fn voters(&self) -> Voters {
         let log = self.engine.log();
         let nodes = |ids: &[RaftId]| {
@@ -42,23 +42,25 @@ impl Machine {
         }
     }
 
-    /// The term of the log, as in [`Voters`].
+    /// Returns the current Raft term.
     pub fn term(&self) -> u64 {
         self.engine.term()
     }
 
-    /// Up to which index the topology is that of the log, as in [`Voters`].
+    /// Returns the index of the last applied entry.
     pub fn applied(&self) -> u64 {
         self.engine.log().applied()
     }
 
-    /// Who leads, as far as this node knows.
+    /// Returns the Raft leader, if known.
     pub fn leader(&self) -> Option<NodeId> {
         self.node_of(self.engine.leader())
     }
 
-    /// Whose yes and no count for leases and failovers. A voter who is no member any more counts, under a name that nobody has:
-    /// without it the others would be a majority too soon. Nobody's counts in a line that is over.
+    /// Returns the voters that count for leases and failovers, or none if this generation is superseded.
+    ///
+    /// A voter that is no longer a member is included under a placeholder ID; omitting it would make the quorum too
+    /// small.
     pub fn voter_sets(&self) -> VoterSets {
         if self.is_superseded() {
             return VoterSets::default();
@@ -71,7 +73,7 @@ impl Machine {
         }
     }
 
-    /// The primaries whose shards the log gives to another by a failover which is not applied here yet, and may be decided.
+    /// Returns the primaries that an unapplied, possibly committed failover entry would demote.
     pub fn may_be_deposed(&self) -> BTreeSet<NodeId> {
         let deposed = |(shard, candidate): (ShardId, NodeId)| {
             let primary = self.topology().shards().get(&shard)?.primary;
@@ -81,12 +83,13 @@ impl Machine {
         coming.into_iter().filter_map(deposed).collect()
     }
 
-    /// Whether this node leads.
+    /// Whether this node is the Raft leader.
     pub fn is_leader(&self) -> bool {
         self.engine.is_leader()
     }
 
-    /// Whom a name of the log stands for. What the node shows before its log has begun has the names of another log.
+    /// Maps a Raft ID to its node. The topology is ignored before the first snapshot, because its Raft IDs belong to
+    /// the previous log.
     pub(super) fn node_of(&self, id: RaftId) -> Option<NodeId> {
         let member = self.topology().member_by_raft_id(id);
         let node = member.map(|(node, _)| node);
@@ -114,13 +117,13 @@ impl Machine {
             Some(Role::Primary(shard)) => topology.shards().get(&shard),
             _ => None,
         };
-        // Every node of a group has slots; a replica in it speaks for all.
+        // In a group only keys count as data, because every group owns all slots. A replica's keys represent its group.
         let is_group = self.identity.group.is_some();
         let has_slots = !is_group && shard.is_some_and(|shard| !shard.slots.is_empty());
         let are_own =
             topology.owns_keys(self.identity.node) || (is_group && topology.members().len() > 1);
         let has_keys = holds_keys && are_own;
-        // A cluster that waits for its nodes is none yet: each of them may join another.
+        // An adopting node counts as a single node, so that it can join the founder.
         let members = match self.is_adopting() {
             true => 1,
             false => topology.members().len(),
@@ -133,7 +136,7 @@ impl Machine {
     }
 }
 
-/// Names are random: this is none.
+/// Returns an ID that no real node has, since real IDs are random.
 fn nobody(id: RaftId) -> NodeId {
     let mut name = [0; 20];
     name[12..].copy_from_slice(&id.to_be_bytes());

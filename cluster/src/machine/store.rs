@@ -12,7 +12,7 @@ use crate::record::{self, Notes, Write};
 pub(super) struct StoreState {
     /// Indexes of the stored Raft entries.
     entries: Range<u64>,
-    /// The notes that were last written.
+    /// The local state that was last written.
     notes: Notes,
     /// Sequence number of the latest [`Effect::Persist`].
     write_number: u64,
@@ -92,7 +92,7 @@ impl StoreState {
         self.notes == *notes
     }
 
-    /// Returns the write that stores `notes`.
+    /// Returns the write that stores `local_state`.
     pub(super) fn notes_write(&mut self, notes: Notes) -> Write {
         self.notes = notes;
         record::of_notes(&notes)

@@ -10,7 +10,7 @@ use crate::record::Takeover;
 use crate::topology::{Change, Role};
 
 impl Machine {
-    /// The takeover that this node would carry out now, if it is a replica.
+    /// Returns the takeover that this node would perform now, if it is a replica.
     pub(super) fn pending_takeover(&self) -> Option<Takeover> {
         let Some(Role::Replica(id)) = self.topology().role(self.identity.node) else {
             return None;
@@ -24,12 +24,12 @@ impl Machine {
         })
     }
 
-    /// The takeover to repeat, if the shard is back under the primary that this node deposed.
+    /// Returns the takeover to repeat, if the shard is back under the primary that this node demoted.
     pub(super) fn undone_takeover(&self) -> Option<Takeover> {
         let (done, now) = (self.notes.takeover?, self.pending_takeover()?);
         let is_undone = now.epoch <= done.epoch
             && Takeover { epoch: 0, ..now } == Takeover { epoch: 0, ..done };
-        // An operator who started the winning generation within this shard has chosen its primary.
+        // If the winning generation was started within this shard, the operator has chosen its primary.
         let maker = self.topology().member(self.identity.generation.maker);
         let is_overruled = maker.is_some_and(|maker| maker.shard == now.shard);
         (is_undone && !is_overruled).then_some(now)

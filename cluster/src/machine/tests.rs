@@ -1,4 +1,4 @@
-//! A few machines on a network that loses nothing and disks that are always ready, unless they are told otherwise.
+//! State machine tests on an in-memory network. By default no frame is lost and writes complete immediately.
 
 mod addresses;
 mod adoption;
@@ -24,20 +24,19 @@ struct Net {
     answers: BTreeMap<u64, Result<Applied, Refusal>>,
     clients: u64,
     down: BTreeSet<NodeId>,
-    /// These do not hear each other.
+    /// Pairs of nodes that cannot reach each other, lower ID first.
     apart: BTreeSet<(NodeId, NodeId)>,
-    /// Of a hundred frames so many are lost.
     loss: u64,
-    /// Who comes from elsewhere than [`HERE`].
+    /// Source IPs of nodes that are not at [`LOCALHOST`].
     elsewhere: BTreeMap<NodeId, IpAddr>,
-    /// Where a node is by its last word to another.
+    /// The IP in the last `Hello` for each sender and receiver.
     said: BTreeMap<(NodeId, NodeId), Option<IpAddr>>,
-    /// No message of the consensus arrives.
+    /// Whether all Raft messages are dropped.
     is_mute: bool,
     dice: u64,
-    /// Ticks that each disk takes; 0 = it is done at once.
+    /// Duration of a write; 0 completes it immediately.
     disk: u32,
-    /// Whose disks are busy with what, and for how many ticks yet.
+    /// Writes in flight: remaining ticks, node and write number.
     writing: Vec<(u32, NodeId, u64)>,
 }
 
@@ -58,7 +57,7 @@ impl Net {
         net
     }
 
-    /// Three voters; the first number is that of the leader.
+    /// Creates a cluster of three voters and returns their numbers, the Raft leader first.
     fn trio() -> (Net, [u8; 3]) {
         let mut net = Net::with(3);
         net.meet(2, 1).unwrap();
@@ -193,7 +192,7 @@ impl Net {
         self.clients
     }
 
-    /// Asks and waits.
+    /// Submits a proposal and waits for its result.
     fn propose(&mut self, number: u8, order: Order) -> Result<Applied, Refusal> {
         let client = self.client();
         self.event(node(number), Event::Propose { client, order });
@@ -311,7 +310,7 @@ fn voters_are_kept_odd_while_nodes_come_and_go() {
         assert_eq!(machine.topology().members().len(), 1, "{gone} has heard it");
         assert!(machine.is_leader());
     }
-    // A leader that goes lets another lead first.
+    // A leader transfers leadership before it is removed.
     let leader = (1..=4).find(|&number| net.machine(number).is_leader());
     let leader = leader.expect("somebody leads");
     let other = if leader == 1 { 2 } else { 1 };
@@ -394,7 +393,7 @@ fn a_node_that_is_reset_is_alone_again() {
     assert_eq!(net.meet(3, 2), Ok(Applied::Done));
 }
 
-/// Tools forget a node everywhere, and reset it before it has heard of that.
+/// Tools send CLUSTER FORGET to every peer and reset the node before it learns of its removal.
 #[test]
 fn a_node_that_is_forgotten_while_it_is_reset_can_be_met_again() {
     let mut net = Net::with(3);
@@ -416,7 +415,7 @@ fn a_node_that_is_forgotten_while_it_is_reset_can_be_met_again() {
     net.agree(1..=3);
 }
 
-/// Whether they hear it while they run, or after a start.
+/// Covers replicas that learn of their removal while running and after a restart.
 #[test]
 fn the_copies_of_replicas_that_were_forgotten_are_not_their_own() {
     let mut net = Net::with(4);
@@ -523,7 +522,7 @@ fn a_voter_that_is_gone_is_replaced_by_one_that_is_there() {
     };
     tell(&mut net, true);
     net.tick(150);
-    // It may come back.
+    // The voter is kept at first, because it may be restarting.
     let leader = (1..=4)
         .find(|&number| Some(node(number)) == voters.leader)
         .unwrap();
@@ -535,7 +534,7 @@ fn a_voter_that_is_gone_is_replaced_by_one_that_is_there() {
         "{voters:?}"
     );
     assert_eq!(voters.voters.len(), 3);
-    // Who is silent gets no vote, even if somebody must have it.
+    // An unreachable learner is not promoted, even if a voter is missing.
     net.propose(leader, Order::Forget(spare)).unwrap();
     net.tick(200);
     assert!(!net.machine(leader).voters().voters.contains(&gone));

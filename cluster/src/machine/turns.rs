@@ -1,4 +1,4 @@
-//! What the log wants done, turn by turn: what must be durable goes to the disk, and the rest follows when it is.
+//! The Raft `Ready` loop: persists each batch, then sends its messages and applies its entries. Also replaces the log.
 
 use super::{Effect, Machine};
 use crate::frame::Body;
@@ -7,25 +7,25 @@ use crate::record::{self, Identity, Write};
 use crate::switches::{Rule, is_off};
 use crate::topology::Applied;
 
-/// What follows when the disk is done.
+/// The work to resume when the write in flight is durable.
 #[derive(Debug)]
 pub(super) enum Pending {
     Nothing,
     Turn(Box<Turn>),
-    /// The members are others.
+    /// Publish a membership change whose commit index is being persisted.
     Members(Box<Progress>),
-    /// The log is another one.
+    /// Install a new log.
     Log(Box<NewLog>),
 }
 
-/// A log that the node has from now on.
+/// A log that replaces the current one once it is durable.
 #[derive(Debug)]
 pub(super) struct NewLog {
     identity: Identity,
     engine: Engine,
-    /// Requests that are decided by it.
+    /// Results of the proposals that the new log commits.
     answers: Vec<Answered>,
-    /// Who waits for it.
+    /// The client to reply to after installation.
     client: Option<u64>,
 }
 
@@ -36,7 +36,7 @@ impl std::fmt::Debug for Turn {
 }
 
 impl Machine {
-    /// Does what there is to do, until the disk has something to keep.
+    /// Processes `Ready` batches, compaction and local state changes until none is left or a write is in flight.
     pub(super) fn pump(&mut self) {
         while !self.store.is_writing() {
             if let Some(mut turn) = self.engine.turn() {
@@ -96,7 +96,7 @@ impl Machine {
             .push(self.store.start_write(writes, are_independent, then));
     }
 
-    /// A founder has nothing on its disk.
+    /// Writes the initial records of a new node.
     pub(super) fn persist_first(&mut self) {
         let mut writes = whole(&self.identity, self.engine.log());
         writes.push(self.store.notes_write(self.notes));
@@ -115,13 +115,13 @@ impl Machine {
         self.pump();
     }
 
-    /// What the new entries may lead to is known here before anybody acts on them.
+    /// Reports the possible consequences of new entries locally, before any peer can act on them.
     fn note_coming(&mut self, turn: &Turn) {
         if turn.stored.changes_members() {
-            // Whoever counts on the voters of before knows it before another counts on those of after.
+            // This node must stop relying on the old voters alone before a peer relies on the new ones.
             self.effects.push(Effect::Changed);
         }
-        // Nobody leads in its place before it knows that somebody may.
+        // A primary must learn that it may be demoted before a replica is promoted.
         self.look_at_tail();
     }
 
@@ -147,8 +147,8 @@ impl Machine {
                 reason: reason.to_owned(),
             });
         } else if progress.has_new_members {
-            // Who hears that it is out goes for good. Of two voters the other must not forget then that this is decided: it
-            // could not decide it again.
+            // Persist the commit index first. A removed node leaves permanently, so with two voters the remaining one
+            // could not commit the removal again after a crash.
             let commit = record::of_hard(self.engine.log().hard());
             self.persist(vec![commit], Pending::Members(Box::new(progress)));
         } else {
@@ -181,7 +181,7 @@ impl Machine {
         }
     }
 
-    /// From here on the node's log is this one, as soon as that is durable. Then those hear it who wait for it.
+    /// Persists `log` in place of the current one. Once it is durable, installs it and replies to the waiting clients.
     pub(super) fn begin_log(
         &mut self,
         identity: Identity,
@@ -233,7 +233,7 @@ impl Machine {
     }
 }
 
-/// All records of a node but its entries.
+/// Returns the writes for the identity, the snapshot and the hard state.
 fn whole(identity: &Identity, log: &Log) -> Vec<Write> {
     vec![
         record::of_identity(identity),

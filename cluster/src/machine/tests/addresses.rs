@@ -1,4 +1,4 @@
-//! Nodes that come back with other addresses.
+//! Nodes that restart with a different address.
 
 use super::*;
 use crate::machine::address::UNSEEN;
@@ -13,7 +13,7 @@ impl Net {
         }
     }
 
-    /// Where a node is by the log of another.
+    /// Returns the IP of node `number` in the topology of `observer`.
     fn known(&self, by: u8, number: u8) -> Option<IpAddr> {
         let member = self.machine(by).topology().member(node(number));
         member.expect("a member").address.ip
@@ -43,7 +43,7 @@ fn who_has_moved_tells_those_who_find_it_until_the_log_knows() {
     }
 }
 
-/// Who is reached through another host is seen at several addresses.
+/// Behind NAT, peers can observe different addresses for the same node.
 #[test]
 fn a_node_stays_where_somebody_still_sees_it_or_it_finds_itself() {
     let (mut net, [leader, other, third]) = Net::trio();

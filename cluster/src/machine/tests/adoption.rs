@@ -1,4 +1,4 @@
-//! Nodes that have found the files of Redis in their directories.
+//! Adoption of a Redis cluster from its `nodes.conf` files.
 
 use super::*;
 use crate::adoption::tests::file;
@@ -14,7 +14,7 @@ const FOUR: [(u8, &str, u8, u64, &str); 4] = [
 type Lines<'a> = &'a [(u8, &'a str, u8, u64, &'a str)];
 
 impl Net {
-    /// Starts a node in a directory with such a file, and without a memory of its own.
+    /// Starts a node with this `nodes.conf` and an empty metadata store.
     fn adopt(&mut self, number: u8, lines: Lines<'_>) {
         let founder = Founder {
             node: node(99),
@@ -110,7 +110,7 @@ fn nodes_that_start_again_meanwhile_are_no_obstacle() {
     }
     net.tick(10);
     net.adopt(2, &FOUR);
-    // The founder is killed as soon as it has founded the cluster, and another before it has heard of that.
+    // The founder restarts right after creating the cluster, and another node restarts before it learns of it.
     net.down.extend([node(2), node(3)]);
     net.adopt(4, &FOUR);
     net.tick(30);

@@ -1,9 +1,9 @@
-//! How long a decision takes, and what the log needs for it.
+//! Commit latency, write batching and no-op proposals.
 
 use super::*;
 use crate::topology::EmptyShardPolicy;
 
-/// [`Net::trio`], each with some slots.
+/// Like [`Net::three_voters`], with some slots assigned to each node.
 fn trio() -> (Net, [u8; 3]) {
     let (mut net, numbers) = Net::trio();
     for number in 1..=3 {
@@ -29,7 +29,7 @@ fn owner(net: &Net, number: u8, slot: u16) -> NodeId {
     topology.owner(slot).expect("an owner").1.primary
 }
 
-/// Ticks until each of the orders is answered with success, all of them asked for at once.
+/// Submits all proposals at once and returns the number of ticks until all have succeeded.
 fn ticks_for(net: &mut Net, orders: Vec<(u8, Order)>) -> u32 {
     let mut clients = Vec::new();
     for (number, order) in orders {

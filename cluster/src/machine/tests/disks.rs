@@ -1,4 +1,4 @@
-//! Disks that take as long as elections do.
+//! Disks whose writes take as long as the election timeout.
 
 use super::*;
 
@@ -6,7 +6,7 @@ fn bump(number: u8) -> Order {
     Order::Change(Change::BumpEpoch { node: node(number) })
 }
 
-/// What each of the nodes asks for is decided while every disk takes so many ticks for a write.
+/// Asserts that every node's proposals commit when each write takes `write_ticks`.
 fn decides_with(disk: u32, nodes: u8) {
     let mut net = Net::with(nodes);
     for number in 2..=nodes {
@@ -14,7 +14,7 @@ fn decides_with(disk: u32, nodes: u8) {
     }
     net.tick(80);
     net.disk = disk;
-    // The first writes show how slow it is, and may cost the leader its place.
+    // The first writes calibrate the tick rate and may cause an election.
     for number in 1..=nodes {
         let _ = net.propose(number, bump(number));
     }

@@ -1,4 +1,4 @@
-//! Replication groups: one shard, whose nodes join only without keys of their own.
+//! Replication groups: a single shard that only nodes without keys can join.
 
 use super::*;
 use crate::topology::Role;
@@ -11,7 +11,7 @@ fn group(count: u8) -> Net {
     net
 }
 
-/// The primary of the one shard that there is, which owns everything.
+/// Asserts that a single shard owns all slots, and returns its primary.
 #[track_caller]
 fn primary(net: &Net, number: u8) -> NodeId {
     let shards = net.machine(number).topology().shards();

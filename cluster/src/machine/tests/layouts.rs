@@ -1,9 +1,9 @@
-//! Nodes of a new cluster that nobody tells who leads.
+//! Automatic assignment of roles and slots in a new cluster.
 
 use super::*;
 
 impl Net {
-    /// Starts a node that remembers nothing, of a cluster with three primaries that have a replica each.
+    /// Starts a new node with a layout of three primaries with one replica each.
     fn begin(&mut self, number: u8) {
         let founder = Founder {
             node: node(number),
@@ -21,7 +21,7 @@ impl Net {
         self.carry(node(number), effects);
     }
 
-    /// Slots and replicas of each shard, as a node sees them.
+    /// Returns the slot and replica counts of each shard in the topology of `observer`.
     fn shards(&self, by: u8) -> Vec<(usize, usize)> {
         let topology = self.machine(by).topology();
         let shards = topology.shards().iter();
@@ -38,7 +38,7 @@ fn six_new_nodes_that_meet_at_one_become_a_whole_cluster() {
         ..Net::default()
     };
     (1..=6).for_each(|number| net.begin(number));
-    // Each asks until somebody answers, as it does with cluster-seeds.
+    // Each node retries the MEET, as it does with `cluster-seeds`.
     for _ in 0..20 {
         for number in [6, 2, 5, 3, 4] {
             let client = net.client();
@@ -58,7 +58,7 @@ fn six_new_nodes_that_meet_at_one_become_a_whole_cluster() {
     let mut shards = net.shards(1);
     shards.sort_unstable();
     assert_eq!(shards, [(5461, 1), (5461, 1), (5462, 1)]);
-    // The same after a restart, and nothing is done twice.
+    // A restart does not apply the layout again.
     let before = net.machine(1).topology().clone();
     (1..=6).for_each(|number| net.restart(number));
     net.tick(200);

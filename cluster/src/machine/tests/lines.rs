@@ -1,4 +1,4 @@
-//! Failovers by force, and what becomes of those who were away.
+//! Forced failovers, and how nodes rejoin a newer generation.
 
 use super::*;
 use crate::failover::VoterSets;
@@ -18,7 +18,7 @@ impl Net {
         self.outcome(client)
     }
 
-    /// One primary with all slots, the others its replicas.
+    /// Creates a single shard with all slots and node 1 as its primary.
     fn shard(count: u8) -> Net {
         let mut net = Net::with(count);
         net.propose(1, add_slots(1, 0..16384)).unwrap();
@@ -36,7 +36,7 @@ impl Net {
         self.down.insert(node(number));
     }
 
-    /// It was only stopped, or it starts again.
+    /// Resumes a stopped node, or restarts it from its records.
     fn wake(&mut self, number: u8, is_restarted: bool) {
         self.down.remove(&node(number));
         if is_restarted {
@@ -50,7 +50,7 @@ impl Net {
         machine.is_current() && matches!(role, Some(Role::Primary(_)))
     }
 
-    /// Until all are in one line, know it, and so many of them vote.
+    /// Ticks until all nodes are current, agree on generation and topology, and see `voters` voters.
     #[track_caller]
     fn settle(&mut self, count: u8, voters: usize) {
         for _ in 0..1200 {
@@ -92,7 +92,8 @@ fn two_nodes_take_turns_a_hundred_times() {
             net.is_primary(primary) && !net.is_primary(replica),
             "{turn}"
         );
-        // What is decided just before must not be lost, even if the replica has not heard that it is decided.
+        // A change committed just before the failure must survive, even if the replica does not know that it is
+        // committed.
         let bump = Change::BumpEpoch {
             node: node(primary),
         };
@@ -131,7 +132,7 @@ fn of_two_lines_the_higher_one_wins_whoever_speaks_first() {
     for first in [1, 2] {
         let mut net = Net::shard(2);
         net.apart.insert((node(1), node(2)));
-        // It does not know whether it is still the primary, so it may be asked.
+        // After a restart the primary's topology may be stale, so it accepts FORCE.
         net.restart(1);
         net.force(first, false).unwrap();
         net.force(3 - first, false).unwrap();
@@ -155,7 +156,7 @@ fn who_has_begun_a_line_has_no_part_in_what_it_asked_of_others_before() {
     assert!(net.machine(1).identity().superior.is_some());
     let nobody = VoterSets::default();
     assert_eq!(net.machine(1).voter_sets(), nobody, "it may not act");
-    // It asks the second line to be taken in, and begins a third one instead.
+    // Node 1 is trying to join generation 2, and starts generation 3 instead.
     net.force(1, true).unwrap();
     net.apart.clear();
     net.wake(3, false);
@@ -234,7 +235,7 @@ fn a_replica_that_lacks_writes_is_not_forced_and_may_take_over() {
     assert_eq!(net.outcome(client), Ok(Applied::Done));
 }
 
-/// Between the word that it is in and its first snapshot a node knows nothing of the new line.
+/// Between admission and its first snapshot, a node has no state of the new generation.
 #[test]
 fn a_node_that_was_just_taken_in_may_only_take_over() {
     let mut net = Net::shard(2);
@@ -242,7 +243,7 @@ fn a_node_that_was_just_taken_in_may_only_take_over() {
     net.force(2, false).unwrap();
     net.wake(1, true);
     net.is_mute = true;
-    // It still learns of the new line, and is taken in.
+    // Without Raft messages, the node still learns of the new generation and is admitted.
     net.event(node(1), Event::Tick);
     net.tick(60);
     assert_eq!(net.machine(1).identity().generation.counter, 2);
@@ -279,7 +280,7 @@ fn whoever_counts_on_a_node_that_others_have_taken_in_since_lets_it_go() {
     net.propose(4, add_slots(4, 0..1)).unwrap();
     net.apart.extend([(node(1), node(2)), (node(2), node(3))]);
     net.force(2, true).unwrap();
-    // The line before lets it go, which the second line does not know.
+    // Generation 1 removes node 3, which generation 2 does not know.
     net.propose(1, Order::Forget(node(3))).unwrap();
     net.tick(80);
     net.meet(3, 4).unwrap();
@@ -292,7 +293,7 @@ fn whoever_counts_on_a_node_that_others_have_taken_in_since_lets_it_go() {
     assert!(!net.machine(2).topology().members().contains_key(&node(3)));
 }
 
-/// It would take the others with it into a line that knows nothing of them.
+/// A takeover would pull the other members into a generation whose topology does not list them.
 #[test]
 fn who_was_just_taken_in_takes_nothing_over() {
     let mut net = Net::with(2);
@@ -301,7 +302,7 @@ fn who_was_just_taken_in_takes_nothing_over() {
         net.propose(number, add_slots(number, first..first + 10))
             .unwrap();
     }
-    // It hears that it is in, and nothing of the log.
+    // The node receives `Accepted` but no Raft messages.
     net.is_mute = true;
     let client = net.client();
     let (ip, bus_port) = (HERE, port(1));
@@ -339,7 +340,7 @@ fn a_replica_that_leads_the_log_lets_its_primary_go_when_that_has_gone() {
     assert!(matches!(topology.role(follower), Some(Role::Primary(_))));
 }
 
-/// Its line is as high as it likes: nobody follows a node that was let go.
+/// Members ignore the generation of a removed node, however high it is.
 #[test]
 fn a_node_that_was_let_go_does_not_take_the_others_with_it() {
     let mut net = Net::shard(4);

@@ -1,14 +1,14 @@
-//! Who may run what: every check between a client's request and its handler, in Redis's order.
+//! The checks between a client's request and its handler, in the same order as in Redis.
 //!
 //! ```text
-//!   number of arguments ─ DEBUG allowed? ─ password ─ allowed in MULTI? ─ the user's rules (acl/) ─ slots (routing.rs) ─
-//!   memory (eviction.rs) ─ disk ─ role, enough replicas ─ subscriber ─ data too old ─ a script that runs ─ loading ─
-//!   linearizable reads (consistency.rs)
+//!   arity ─ DEBUG allowed? ─ authentication ─ allowed in MULTI? ─ ACL (acl/) ─ slots (routing.rs) ─
+//!   memory (eviction.rs) ─ disk errors ─ role, enough replicas ─ subscriber mode ─ stale replica ─ busy script ─
+//!   loading ─ linearizable reads (consistency.rs)
 //! ```
 //!
-//! The rules of the user are asked again when EXEC runs what was queued, for each command that a script calls, and when a
-//! command that has waited goes on: see `authorizer.rs`. EXEC is held against all that is queued. What comes from a primary, a file or the node itself is not asked: it was admitted
-//! where it was run first.
+//! ACL rules are checked again for each command that EXEC or a script runs, and when a blocked command resumes; see
+//! `authorizer.rs`. EXEC is checked against the flags of all queued commands. Commands from a primary, the AOF or the
+//! node itself are not checked: they were admitted where they first ran.
 
 use almandine_catalog::{Args, CommandId, Fault, Flags, Traits, index};
 
@@ -27,10 +27,10 @@ pub(super) const READONLY: Fault =
     Fault::new("READONLY You can't write against a read only replica.");
 
 impl Shard {
-    /// Whether a client may have this command run now; the first check that fails answers, in Redis's order.
+    /// Checks whether the client may run this command now.
     ///
     /// # Errors
-    /// What the client is told in place of a reply.
+    /// Returns the error reply of the first check that fails.
     pub(super) fn admit(
         &mut self,
         (id, command): (CommandId, &'static Command),
@@ -93,8 +93,8 @@ impl Shard {
         }
     }
 
-    /// Clients that have said CLIENT CAPA redirect are sent from a replica to its primary: with everything, or after READONLY with
-    /// writes. As in Valkey.
+    /// Redirects a client with CLIENT CAPA redirect from a replica to its primary, as Valkey does. After READONLY, only
+    /// writes are redirected.
     #[cold]
     fn redirect(&self, command: &'static Command, session: &Session) -> Result<(), Fault> {
         let concerned = match session.is_readonly {
@@ -125,7 +125,7 @@ impl Shard {
             && session.transaction.is_none();
     }
 
-    /// The REDIRECT error that names this replica's primary, if that is known.
+    /// Returns the REDIRECT error that names this replica's primary, if that is known.
     pub(super) fn redirect_to_primary(&self) -> Option<Fault> {
         match &*self.node.replication.upstream() {
             Some(primary) if primary.host != Upstream::UNKNOWN => Some(Fault::text(format!(
@@ -136,7 +136,7 @@ impl Shard {
         }
     }
 
-    /// A read-only replica takes writes from its primary only, and a primary may want replicas before it takes any.
+    /// Rejects writes on a read-only replica, and on a primary that has too few replicas or may not act as primary.
     #[cold]
     pub(super) fn refuse_writes(
         &mut self,
@@ -145,7 +145,7 @@ impl Shard {
     ) -> Result<(), Fault> {
         let writes = writes(command, session);
         if self.role.is_replica() {
-            // On a replica that takes writes a key whose time is up gives way to the one that is written.
+            // On a writable replica, a write deletes an expired key first.
             self.dbs.set_keeps_expired(!writes);
         }
         if !writes {
@@ -161,7 +161,7 @@ impl Shard {
         Ok(())
     }
 
-    /// What a replica knows may be old while it does not hear its primary.
+    /// Enforces `replica-serve-stale-data no` while the link to the primary is down.
     #[cold]
     pub(super) fn refuse_stale(&self, command: &'static Command) -> Result<(), Fault> {
         if self.params.replica_serve_stale_data || command.flags.contains(Flags::STALE) {
@@ -172,7 +172,7 @@ impl Shard {
         ))
     }
 
-    /// Evicts; refuses a command that may need memory where that does not help.
+    /// Evicts keys for a command that may allocate, and rejects it if nothing can be evicted.
     fn make_room(
         &mut self,
         command: &'static Command,
@@ -202,7 +202,7 @@ fn writes(command: &Command, session: &Session) -> bool {
     has_any(command, session, Flags::WRITE)
 }
 
-/// Whether the command, or one of those that EXEC is to run, has one of these flags.
+/// Whether the command, or for EXEC any queued command, has one of these flags.
 pub(super) fn has_any(command: &Command, session: &Session, flags: Flags) -> bool {
     command.flags.intersects(flags)
         || (command.runs_transaction()

@@ -1,24 +1,25 @@
-//! Brings the keys of the requests to come into the cache while the ones before them run: random keys cost two cache
-//! misses each, and misses that overlap cost little.
+//! Prefetches the keys of upcoming requests while earlier ones run. A random key costs two cache misses, and
+//! overlapping misses are cheap.
 
 use almandine_storage::Db;
 
 use super::requests::Requests;
 
-/// How many requests ahead the table of a key is prefetched (a cluster has one for each slot), its bucket, its entry, and
-/// its entry if that is in another bucket.
+/// Prefetch distances, in requests, for a key's table (a cluster has one per slot), its bucket, its entry, and an entry
+/// in a chained bucket.
 const TABLE_AHEAD: usize = 24;
 const BUCKET_AHEAD: usize = 16;
 const ENTRY_AHEAD: usize = 8;
 const CHAINED_AHEAD: usize = 4;
-/// The same for the rest of a large value, and from how many bytes of request and reply on values are taken for large.
+/// Prefetch distance for the rest of a large value, and the average size of request plus reply above which values count
+/// as large.
 const VALUE_AHEAD: usize = 2;
 const LARGE: usize = 512;
-/// Requests that are remembered.
+/// Size of the ring buffers, in requests.
 const WINDOW: usize = TABLE_AHEAD.next_power_of_two();
 
-/// The argument that is most likely the first key of a request; a wrong guess costs nothing but a prefetch. Nearly every command has it
-/// behind its name; EVALSHA and FCALL behind the name of the program and the number of keys.
+/// Guesses the first key of a request; a wrong guess only wastes a prefetch. It is argument 1 for nearly every command,
+/// and argument 3 for the EVAL and FCALL families.
 #[inline]
 pub(super) fn likely_key<'a>(argument: impl Fn(usize) -> Option<&'a [u8]>) -> Option<&'a [u8]> {
     match argument(0)? {
@@ -27,30 +28,27 @@ pub(super) fn likely_key<'a>(argument: impl Fn(usize) -> Option<&'a [u8]>) -> Op
     }
 }
 
-/// See the module.
+/// A prefetch pipeline over the requests of a batch, with one cursor per stage.
 #[derive(Debug, Default)]
 pub(super) struct Prefetcher {
-    /// Hashes of the keys of requests `..tables`, by their number modulo the window.
+    /// Key hashes of requests `..next_table`, indexed modulo [`WINDOW`].
     hashes: [Option<u64>; WINDOW],
-    /// Those whose entry is to be prefetched in the middle.
+    /// Whether each request needs the chained-bucket stage.
     is_chained: [bool; WINDOW],
-    /// The requests before this one have their table prefetched, ...
+    /// Index of the next request whose table is to be prefetched. The following cursors do the same for the later
+    /// stages.
     tables: usize,
-    /// ... those before this one for their bucket, ...
     buckets: usize,
-    /// ... those before this one for their entry, ...
     entries: usize,
-    /// ... those before this one wherever it is, ...
     chained: usize,
-    /// ... and those before this one for all of their value, ...
     values: usize,
-    /// ... which is done where the last requests were large, or their replies.
+    /// Whether the previous batch had large requests or replies. Values are prefetched only then.
     are_large: bool,
     last: usize,
 }
 
 impl Prefetcher {
-    /// The requests from number `first` on are to run; prefetches the first tables. A single one has nothing to look ahead to.
+    /// Starts a batch at request `first` and prefetches the first tables. Does nothing for a single request.
     #[inline]
     pub(super) fn begin(&mut self, db: &Db, requests: Requests<'_>, first: usize) {
         let last = requests.len();
@@ -60,13 +58,13 @@ impl Prefetcher {
         self.look_at_tables(db, requests, first);
     }
 
-    /// Prefetches the first buckets. Between the two passes as much work as possible makes sense.
+    /// Prefetches the first buckets. Callers should do as much other work as possible between `start` and this call.
     #[inline]
     pub(super) fn go_on(&mut self, db: &Db) {
         self.look_at_buckets(db, self.buckets);
     }
 
-    /// Called before request `i` runs.
+    /// Advances every stage. Called before request `i` runs.
     #[inline]
     pub(super) fn look(&mut self, db: &Db, requests: Requests<'_>, i: usize) {
         self.look_at_tables(db, requests, i);
@@ -91,13 +89,13 @@ impl Prefetcher {
         }
     }
 
-    /// So many requests have run, with so many bytes of requests and replies together.
+    /// Records the number of requests in a batch and the total size of its requests and replies.
     #[inline]
     pub(super) fn learn(&mut self, requests: usize, bytes: usize) {
         self.are_large = bytes > requests * LARGE;
     }
 
-    /// The hash of the key of request `i`, if it was looked at.
+    /// Returns the key hash of request `i`, if it has been computed.
     #[inline]
     pub(super) fn hash(&self, i: usize) -> Option<u64> {
         self.hashes[i % WINDOW].filter(|_| i < self.tables)

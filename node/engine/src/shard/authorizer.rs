@@ -30,7 +30,7 @@ impl Shard {
 }
 
 impl Authorizer<'_> {
-    /// Looks whether the rules of the client's user have changed. A connection whose user is no more ends.
+    /// Picks up changes to the ACL rules of the client's user. Closes the connection if the user has been deleted.
     #[inline]
     pub(super) fn look_at_login(&self, session: &mut Session) {
         if !session.login.look(self.accounts) && !session.closing {
@@ -38,10 +38,10 @@ impl Authorizer<'_> {
         }
     }
 
-    /// Whether the client's user may have this run, by the rules of this moment: they may be others than when it was asked for.
+    /// Checks a command against the current ACL rules, which may have changed since the request was admitted.
     ///
     /// # Errors
-    /// What is forbidden.
+    /// Returns the reason for the denial.
     pub(super) fn permit_now(
         &self,
         id: CommandId,
@@ -60,7 +60,7 @@ impl Authorizer<'_> {
         }
     }
 
-    /// Whether the client's user may have this run; a refusal is written down.
+    /// Checks a command against the ACL rules of the client's user, and logs a denial.
     pub(super) fn permit(
         &self,
         id: CommandId,

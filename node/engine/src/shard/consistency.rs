@@ -30,15 +30,15 @@ const UNCONFIRMED: Fault =
 /// Why a node of a durable shard cannot serve linearizable reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadBarrier {
-    /// It has the primary role but no lease, so it may have been replaced.
+    /// The node has the primary role but no lease, so it may have been replaced.
     NoLease,
-    /// Fewer than `min-insync` nodes are in sync, and it holds writes that a failover could still undo.
+    /// Fewer than `min-insync` nodes are in sync, and the node holds writes that a failover could still undo.
     UnconfirmedWrites,
-    /// It is a replica in a group, where no redirect tells a client that it is not talking to the primary.
+    /// The node is a replica in a group, which has no redirects to send clients to the primary.
     GroupReplica,
 }
 
-/// The node's position in a durable shard, as of the start of the batch. The default describes every other node.
+/// The node's state in a durable shard, as of the start of the batch. Has its default value outside durable shards.
 #[derive(Debug, Default)]
 pub(super) struct Consistency {
     /// The shard is durable and this node has the primary role, with or without a lease.
@@ -71,7 +71,8 @@ impl Consistency {
         self.is_durable_primary && self.barrier.is_some()
     }
 
-    /// The error that replaces the reply to a blocked `command`, if that reply could reveal writes that are no longer awaited.
+    /// Returns the error that replaces the reply to a blocked `command`, if that reply could reveal writes that are no
+    /// longer awaited.
     pub(super) fn refusal_for_blocked(&self, command: &Command) -> Option<Fault> {
         let is_barred = self.barrier == Some(ReadBarrier::UnconfirmedWrites);
         (is_barred && accesses_data(command)).then_some(UNCONFIRMED)
@@ -90,7 +91,7 @@ pub(super) fn follows_writes(command: &Command) -> bool {
     accesses_data(command) || command.flags.contains(Flags::MAY_REPLICATE)
 }
 
-/// As [`accesses_data`], counting the queue, the watched keys and the conditions of EXEC.
+/// Like [`accesses_data`], but for EXEC also considers its queued commands, watched keys and conditions.
 fn request_accesses_data(command: &Command, args: Args<'_>, session: &Session) -> bool {
     match &session.transaction {
         Some(transaction) if command.runs_transaction() => {
@@ -104,7 +105,7 @@ fn request_accesses_data(command: &Command, args: Args<'_>, session: &Session) -
 }
 
 impl Shard {
-    /// The acknowledgement epoch of the journal in which the batch began.
+    /// Returns the journal's acknowledgement epoch at the start of the batch.
     #[inline]
     pub fn ack_epoch(&self) -> u64 {
         self.consistency.ack_epoch
@@ -214,15 +215,16 @@ impl Shard {
         self.consistency.has_recorded_writes = true;
     }
 
-    /// Ends a batch whose effects were `journalled`. Returns what must be confirmed before anything leaves that depends on the
-    /// data that the batch saw; `None` if it saw none or the shard is not durable.
+    /// Returns the journal position that must be confirmed before output that depends on this batch's data is sent.
+    /// Returns `None` if the batch accessed no data or the shard is not durable. Call at the end of the batch, with the
+    /// result of the journal flush.
     #[inline]
     pub fn take_observed(&mut self, journalled: Option<Journalled>) -> Option<Awaited> {
         let has_observed = std::mem::take(&mut self.consistency.has_observed);
         let (journal, ack_epoch) = (&self.node.journal, self.consistency.ack_epoch);
         let must_wait = match self.consistency.is_durable_primary {
             true => has_observed || journalled.is_some(),
-            // A shard that is becoming durable waits for its replicas before the Raft log says so.
+            // A shard that is becoming durable waits for its replicas even before that change is committed.
             false => has_observed && journal.awaits_replicas(),
         };
         if !must_wait {

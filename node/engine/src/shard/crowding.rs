@@ -1,11 +1,11 @@
-//! `maxmemory-clients`: when connections hold too much together, those go that hold most.
+//! Enforces `maxmemory-clients` by closing the connections that use the most memory.
 
 use super::Shard;
 use crate::clients::Peer;
 use crate::commands::client;
 use crate::process::buffers::Account;
 
-/// Time between two looks at the connections while their buffers are below the limit.
+/// Interval between scans of all connections while their buffers are below the limit.
 const INTERVAL_MS: i64 = 50;
 
 /// The timer of client eviction.
@@ -27,8 +27,8 @@ impl Shard {
         buffers.saturating_sub(usize::try_from(kept).unwrap_or(usize::MAX))
     }
 
-    /// Closes connections until all together hold no more than they may. The links of replication stay, and whoever has said
-    /// CLIENT NO-EVICT.
+    /// Closes the largest connections until the total is within the limit. Replication links and CLIENT NO-EVICT
+    /// clients are exempt.
     pub(super) fn close_largest_clients(&mut self) {
         let limit = self.params.maxmemory_clients.of(self.params.maxmemory);
         let is_due = self.now_ms >= self.client_eviction.next_check_ms || self.client_excess() > 0;

@@ -1,9 +1,9 @@
-//! Commands that change the cluster: the client gets its reply when the change is decided, for then all nodes know of it.
+//! Blocks a client whose command changes the cluster until the change is committed.
 //!
 //! ```text
-//!   handler ── propose ──▶ draft, orders        refused at once: that is the reply
-//!   end of the command, or of EXEC ── ClusterRequest ──▶ ConfigActor        the reply is held back, the client waits
-//!   Decided ──▶ the next request, or the reply; a refusal in its place
+//!   handler ── propose ──▶ draft topology, proposals             an invalid change fails immediately
+//!   end of the command or EXEC ── ClusterRequest ──▶ ConfigActor  the client blocks and its reply is held
+//!   result ──▶ the next request, the held reply, or an error
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,10 +21,10 @@ use crate::commands::table;
 use crate::node::orders::{ClusterRequest, Order, Orders};
 use crate::others::wait::Wait;
 
-/// The clients that wait for a decision.
+/// The clients that wait for a cluster change to commit.
 #[derive(Debug, Default)]
 pub(super) struct Undecided {
-    /// By the ticket of their request.
+    /// Keyed by the ticket of the request in flight.
     awaiting: BTreeMap<u64, Awaiting>,
     last_ticket: u64,
 }
@@ -34,7 +34,7 @@ impl Undecided {
         self.awaiting.is_empty()
     }
 
-    /// Sends the next request; false if there is none, or nobody to send it to.
+    /// Sends the waiter's next request. Returns false if there is none or it cannot be sent.
     fn send_next(&mut self, orders: &Orders, mut awaiting: Awaiting) -> bool {
         let Some(change) = awaiting.rest.pop_front() else {
             return false;
@@ -57,29 +57,29 @@ impl Undecided {
     }
 }
 
-/// A client whose requests are under way.
+/// A client with a cluster request in flight.
 #[derive(Debug)]
 struct Awaiting {
     client: u64,
     held: Held,
-    /// What is told when this one is done, in order.
+    /// The changes to send after the current one, in order.
     rest: VecDeque<ClusterChange>,
     /// See [`ClusterChange::Reset`].
     gives_keys_up: bool,
 }
 
-/// What a client gets when all is done.
+/// The reply to send once all changes have succeeded.
 #[derive(Debug)]
 enum Held {
-    /// The outcome itself.
+    /// The result of the last change.
     Outcome,
-    /// What EXEC has answered.
+    /// The encoded reply of EXEC.
     Reply(Vec<u8>),
 }
 
 impl Shard {
-    /// The command that has run, whose reply begins at `start`, has made a draft: what it wants goes out, and the draft ends.
-    /// None if there is nothing, or nobody who could carry it out.
+    /// Submits the changes that the last command drafted, and holds back its reply, which starts at `start`. Returns
+    /// `None` if there are no changes or they cannot be sent.
     #[cold]
     pub(super) fn begin_cluster_requests(
         &mut self,
@@ -113,7 +113,8 @@ impl Shard {
         is_sent.then(Wait::for_others)
     }
 
-    /// A request is done, or refused. What it was before the refused one stays, as in the file of a transaction that was cut.
+    /// Handles the result of a cluster request. A failure skips the client's remaining changes but does not undo
+    /// earlier ones.
     pub fn decide(&mut self, ticket: u64, outcome: Result<Applied, Refusal>) {
         let Some(mut awaiting) = self.undecided.awaiting.remove(&ticket) else {
             return;
@@ -150,7 +151,7 @@ impl Shard {
     fn give_keys_up(&mut self) {
         let words = [b"FLUSHALL".as_slice(), b"ASYNC"];
         let request = OwnedRequest::new(words.into_iter());
-        // FLUSHALL in this form refuses nothing.
+        // FLUSHALL ASYNC cannot fail.
         let _ = self.replay(request.args(), &mut Session::internal(), &mut Vec::new());
     }
 }

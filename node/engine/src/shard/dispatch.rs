@@ -1,4 +1,4 @@
-//! Runs the requests of a batch: each is admitted, run or queued, and what follows from it is done.
+//! The request loop: admits each request of a batch, runs or queues it, and propagates its changes.
 
 use std::time::Instant;
 
@@ -22,31 +22,31 @@ use crate::others::Parcel;
 use crate::process::moment::Moment;
 use crate::scripting::Program;
 
-/// Replies of one batch beyond this are sent before the batch goes on, bytes.
+/// A batch pauses to send its replies once they exceed this size.
 const REPLIES_PER_TURN: usize = 1 << 20;
 
 impl Shard {
-    /// These bytes have come from clients, each of whom will have a turn: prefetches the keys of their first requests, in the
-    /// first database. A wrong guess costs nothing but a prefetch.
+    /// Prefetches the first key in each of several clients' read buffers, assuming database 0. A wrong guess only
+    /// wastes a prefetch.
     pub fn prefetch_first_keys<'b>(&self, bytes: impl Iterator<Item = &'b [u8]>) {
         self.dbs[0].prefetch(bytes.filter_map(|bytes| likely_key(|at| peek_argument(bytes, at))));
     }
 
-    /// The requests from number `first` on are the next to run. Prefetches their keys: the earlier, the less
-    /// [`Shard::run`] waits for them.
+    /// Starts prefetching the keys of the requests from index `first`. The earlier it is called, the less
+    /// [`Shard::run`] stalls.
     #[inline]
     pub fn prefetch(&mut self, requests: Requests<'_>, first: usize, session: &Session) {
         self.ahead.begin(&self.dbs[session.db], requests, first);
     }
 
-    /// The second half of [`Shard::prefetch`], some 100 ns later.
+    /// Runs the second stage of [`Shard::prefetch`]. Best called about 100 ns later.
     #[inline]
     pub fn prefetch_more(&mut self, session: &Session) {
         self.ahead.go_on(&self.dbs[session.db]);
     }
 
-    /// Runs the requests from number `first` on; replies are appended to `out`. [`Shard::prefetch`] comes before, and
-    /// [`Shard::begin`] with the time of day that belongs to `at`.
+    /// Runs the requests from index `first` and appends their replies to `out`. Call [`Shard::prefetch`] first, and
+    /// [`Shard::start_batch`] with the time that corresponds to `at`.
     pub fn run(
         &mut self,
         at: Instant,
@@ -131,7 +131,8 @@ impl Shard {
         }
     }
 
-    /// In a cluster the key of request `i` is looked at more than once, and its slot costs more than its hash.
+    /// Caches the prefetcher's key hash for request `i`. In a cluster the key is looked up more than once, and
+    /// computing its slot costs more than hashing it.
     #[inline]
     fn hint_hash(&mut self, requests: Requests<'_>, i: usize) {
         if let (Some(hash), Some(key)) = (
@@ -186,8 +187,8 @@ impl Shard {
             return None;
         }
         let is_blocked = if self.stats.meter.joins(id, || requests.size(i)) {
-            // Neither does it wait nor govern the server. The loan of the arguments goes on into the call as it stands:
-            // to make it again right before the call would stall on it.
+            // Fast path: the command neither blocks nor is administrative. `args` is reused as it is, because
+            // rebuilding it right before the call would stall the CPU.
             let db = session.db;
             execute_in_sight(&mut self.call(command, args, session, out));
             debug_assert!(self.waiting.is_none(), "{} waits", command.name);
@@ -219,7 +220,7 @@ impl Shard {
         })
     }
 
-    /// A command does not run; nobody may have its name.
+    /// Replies with an error instead of running the command. `id` is `None` for an unknown command.
     #[cold]
     fn refuse(
         &mut self,
@@ -239,7 +240,7 @@ impl Shard {
         self.silence(session, out, start);
     }
 
-    /// A request that is refused lets EXEC fail; an EXEC that is refused ends the transaction.
+    /// Makes a later EXEC fail after a rejected request. A rejected EXEC discards the transaction.
     #[cold]
     fn spoil_transaction(&mut self, args: Args<'_>, fault: Fault, session: &mut Session) -> Fault {
         if !args.is(0, "exec") {
@@ -282,7 +283,7 @@ impl Shard {
             && has_any(command, session, Flags::MAY_REPLICATE)
     }
 
-    /// Runs a command that is measured alone, and everything that follows from it; says whether the client must wait.
+    /// Runs a command on the slow path, where it is timed individually. Returns whether the client is now blocked.
     #[inline(never)]
     fn execute_alone(
         &mut self,
@@ -314,8 +315,9 @@ impl Shard {
         }
         self.settle(db, args);
         if table::entry(id).flags.contains(Flags::ADMIN) {
-            // It may have taken long, and what it set holds from here on: for its own entry in the logs too.
-            // The earlier requests of the batch still belong to the acknowledgement epoch in which they ran.
+            // Refresh the time and parameters: the command may have been slow, and new settings apply immediately, even
+            // to its own log entry. The earlier requests of the batch still belong to the acknowledgement epoch in
+            // which they ran.
             let ack_epoch = self.ack_epoch();
             self.begin(Moment::now());
             self.consistency.set_ack_epoch(ack_epoch);
@@ -333,7 +335,7 @@ impl Shard {
         true
     }
 
-    /// After a command: keys that expired on the way, watchers, notifications, the journal.
+    /// Propagates a command's changes, including lazily expired keys, to the write buffer, watchers and subscribers.
     pub(super) fn settle(&mut self, db: usize, args: Args<'_>) {
         self.note_expired();
         if self.changes.is_quiet() {
@@ -345,7 +347,7 @@ impl Shard {
         }
     }
 
-    /// Hands watchers and listeners what [`super::Changes`] has collected.
+    /// Delivers the events collected in [`super::Changes`] to WATCH, client tracking and keyspace notifications.
     pub(super) fn tell(&mut self) {
         for (db, key) in self.changes.touched.drain(..) {
             self.others
@@ -363,7 +365,7 @@ impl Shard {
         }
     }
 
-    /// CLIENT REPLY OFF and SKIP.
+    /// Discards the reply that starts at `start` if CLIENT REPLY OFF or SKIP is in effect.
     #[inline]
     pub(crate) fn silence(&self, session: &mut Session, out: &mut Vec<u8>, start: usize) {
         let next = match session.replies {
@@ -377,7 +379,7 @@ impl Shard {
         out.truncate(start);
     }
 
-    /// The end of a batch for those who track keys.
+    /// Trims the tracking table and sends broadcast invalidations at the end of a batch.
     #[cold]
     fn tell_trackers(&mut self) {
         let (clients, outgoing) = (&self.node.clients, &mut self.others.outgoing);
@@ -387,7 +389,7 @@ impl Shard {
         self.others.tracking.broadcast(accounts, clients, outgoing);
     }
 
-    /// What other connections are to get.
+    /// Takes the pending output for other connections.
     pub fn take_parcels(&mut self) -> Vec<Parcel> {
         if !self.others.tracking.is_empty() {
             self.tell_trackers();

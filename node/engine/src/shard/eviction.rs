@@ -1,12 +1,12 @@
-//! Room for new data where `maxmemory` is exceeded.
+//! Evicts keys to enforce `maxmemory`.
 //!
-//! ```text
-//!   a command that needs memory   evicts about as much as it brings before it runs: the excess never grows by it
-//!   ShardActor, beside requests   evicts slice by slice until there is no excess: after CONFIG SET, long replies
-//!   a long argument on its way    waits until there is room for all of it          (actors/shard/room.rs)
-//! ```
-//! What is evicted is not always free at once: the thread that drops long values may be at it, and a snapshot keeps what it has
-//! not saved. Then nothing more is evicted for it, and who would add to the excess waits, but not for long.
+//! - A command that may allocate first evicts about as much as it adds, so it never increases the excess.
+//! - `ShardActor` evicts in time slices between requests until no excess is left, for example after CONFIG SET or large
+//!   replies.
+//! - A connection that is receiving a large argument waits until all of it fits.
+//!
+//! Evicted memory is not always freed immediately: the lazy-free thread may still hold it, and a snapshot retains keys
+//! that it has not saved. Eviction then pauses, and commands that would add to the excess wait for a limited time.
 
 use std::time::Duration;
 
@@ -20,27 +20,27 @@ use crate::journal::changes::Effects;
 use crate::process::memory;
 use crate::stats::latency;
 
-/// Keys that a snapshot has not saved and that are passed over before it is waited for.
+/// Number of unsaved keys to skip during a snapshot before eviction waits for it.
 const PASSED_OVER: usize = 16;
-/// What a request may bring beside its own bytes: the entry of a key, its place in the table.
+/// Memory that a request may need beyond its arguments: the key's entry and its position in the table.
 const BESIDE: usize = 256;
-/// The part of the limit by which it may be exceeded while memory is about to be free.
+/// `maxmemory` divided by this is the excess tolerated while memory is about to be freed.
 const TOLERANCE: usize = 128;
-/// The part of it by which it may be exceeded where keys are kept that a policy would evict.
+/// `maxmemory` divided by this is the excess tolerated when BLESS protects keys from eviction.
 const FOR_KEPT: usize = 4;
-/// The part of it beyond which the excess is not left to the next request that needs memory.
+/// `maxmemory` divided by this is the excess at which background eviction starts.
 const MUCH: usize = 1024;
-/// What is evicted for one request, at most, bytes: a longer one has waited for room when it was read.
+/// The most that is evicted for one request. A larger request has already waited for memory while it was read.
 const AT_ONCE: usize = 256 << 10;
-/// How long it is waited for memory that is about to be free. When none has become free since, there is none.
+/// How long to wait for memory to be freed. If usage has not dropped by then, eviction stops waiting.
 const PATIENCE_MS: i64 = 500;
-/// With less under way a snapshot would stand still between two parts of it, bytes.
+/// With a smaller buffer, a snapshot would stall between two parts.
 const SNAPSHOT_LEAST: usize = 256 << 10;
-/// Elements above which an evicted value is left to the thread that drops such things. Nothing is evicted while it is at it, so it
-/// must be worth while.
+/// Evicted values with more elements go to the lazy-free thread. The threshold is high because eviction pauses while
+/// that thread works.
 const DROPPED_HERE: usize = 4096;
 
-/// Bytes of a snapshot that may be under way: `most`, but only a small part of what `maxmemory` permits.
+/// Returns how many bytes a snapshot may buffer: `max_bytes`, capped at a small fraction of `maxmemory`.
 pub fn room_for_snapshot(most: usize, params: &Params) -> usize {
     match params.maxmemory as usize {
         0 => most,
@@ -48,28 +48,28 @@ pub fn room_for_snapshot(most: usize, params: &Params) -> usize {
     }
 }
 
-/// What eviction remembers between two turns.
+/// Eviction state that persists between calls.
 #[derive(Debug, Default)]
 pub struct Eviction {
     victims: VictimPool,
-    /// While memory is about to be free: the least that was in use, and since when.
+    /// While waiting for memory to be freed: the lowest usage so far, and when it was seen.
     awaited: Option<(usize, i64)>,
-    /// Whether more is to be evicted beside the requests.
+    /// Whether background eviction should start.
     is_behind: bool,
-    /// Whether the running request waits until memory is free.
+    /// Whether the current request must wait until memory is freed.
     pub(super) holds_request: bool,
 }
 
-/// How far eviction has come.
+/// The result of an eviction attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EvictionProgress {
-    /// Nothing is above the limit.
+    /// Memory usage is within the limit.
     Room,
-    /// There is more to be evicted.
+    /// More keys must be evicted.
     Some,
-    /// What was evicted is about to be free.
+    /// Memory is about to be freed, or eviction is paused. Retry later.
     Soon,
-    /// Nothing may be evicted.
+    /// No key can be evicted.
     Nothing,
 }
 
@@ -81,8 +81,9 @@ enum Choice {
 }
 
 impl Shard {
-    /// Bytes above `maxmemory` if `more` came. As in Redis, what waits for replicas and for the append-only file does not count.
-    /// Client buffers above `maxmemory-clients` do not count either: they are freed by closing clients, not by evicting keys.
+    /// Returns the bytes above `maxmemory` if `more` were allocated. As in Redis, replication and AOF buffers do not
+    /// count. Neither do client buffers above `maxmemory-clients`: they are freed by closing clients, not by evicting
+    /// keys.
     fn excess_with(&self, more: usize) -> usize {
         let limit = self.params.maxmemory as usize;
         if limit == 0 || !self.keeps_limit() {
@@ -99,7 +100,7 @@ impl Shard {
         (used + more).saturating_sub(limit).saturating_sub(exempt)
     }
 
-    /// Bytes above `maxmemory`.
+    /// Returns the bytes above `maxmemory`.
     pub(super) fn excess(&self) -> usize {
         self.excess_with(0)
     }
@@ -113,7 +114,7 @@ impl Shard {
         self.is_serving() && !(self.role.is_replica() && self.params.replica_ignore_maxmemory)
     }
 
-    /// Looks whether memory is above its limit. If it is by much, somebody shall evict beside the requests.
+    /// Returns whether memory usage exceeds the limit, and requests background eviction if the excess is large.
     pub(super) fn note_excess(&mut self) -> bool {
         let excess = self.excess();
         self.stats.note_excess(excess > 0, self.now_ms);
@@ -125,13 +126,13 @@ impl Shard {
         excess > 0
     }
 
-    /// Whether [`Shard::evict_for`] is to be called; says so once.
+    /// Returns and clears the request to call [`Shard::evict_for`].
     #[inline]
     pub fn takes_order_to_evict(&mut self) -> bool {
         std::mem::take(&mut self.eviction.is_behind)
     }
 
-    /// Makes room for a request of so many bytes, or at least for as much as it may bring.
+    /// Evicts until usage is within the limit, or as much has been freed as a request of `bytes` may allocate.
     pub(super) fn make_room_for(&mut self, bytes: impl FnOnce() -> usize) -> EvictionProgress {
         if !self.note_excess() {
             return EvictionProgress::Room;
@@ -149,14 +150,14 @@ impl Shard {
         made
     }
 
-    /// As in Redis, keys that BLESS keeps may be more than there is room for.
+    /// Whether the excess is tolerated because of keys protected by BLESS, as in Redis.
     fn has_room_for_kept(&self) -> bool {
         self.params.maxmemory_policy != Policy::NoEviction
             && self.excess() <= self.params.maxmemory as usize / FOR_KEPT
             && self.dbs.iter().any(|db| db.kept() > 0)
     }
 
-    /// Evicts for about as long as `budget`, until so many bytes are free below the limit.
+    /// Evicts for up to about `budget`, until `bytes` more fit below the limit.
     pub fn evict_for(&mut self, budget: Duration, bytes: usize) -> EvictionProgress {
         if self.is_busy() {
             return EvictionProgress::Soon;
@@ -167,7 +168,7 @@ impl Shard {
         })
     }
 
-    /// Evicts as long as `goes_on` says.
+    /// Evicts until `bytes` more fit or `should_continue` returns false.
     fn evict(&mut self, bytes: usize, goes_on: impl Fn(&Shard) -> bool) -> EvictionProgress {
         let began = self.stats.now();
         let made = loop {
@@ -207,7 +208,7 @@ impl Shard {
         EvictionProgress::Some
     }
 
-    /// Memory is about to be free, unless none has become so for long.
+    /// Returns `Waiting` unless usage has not dropped for [`FREE_TIMEOUT_MS`].
     fn await_memory(&mut self) -> EvictionProgress {
         let used = memory::used();
         match self.eviction.awaited {
@@ -222,7 +223,7 @@ impl Shard {
         }
     }
 
-    /// False if it is gone already.
+    /// Deletes a key. Returns false if it no longer exists.
     fn evict_key(&mut self, db: usize, key: &[u8]) -> bool {
         let began = self.stats.now();
         let keys = &mut self.dbs[db];
@@ -244,7 +245,8 @@ impl Shard {
         was_there
     }
 
-    /// A key that a snapshot would have to save first frees nothing: it is saved next, and goes later.
+    /// Picks a key to evict. Skips keys that a snapshot must save first, since they would free nothing; the snapshot
+    /// saves them next.
     fn choose_victim(&mut self) -> Choice {
         for _ in 0..PASSED_OVER {
             match self

@@ -1,12 +1,12 @@
-//! Runs commands, whoever wants them: clients, EXEC, blocked clients that are served, streams of primaries and files.
+//! Calls command handlers for clients, EXEC, scripts, unblocked clients, the replication stream and the AOF.
 //!
 //! ```text
-//!   dispatch.rs ── a client's request that was admitted ──▶ execute_in_sight ─┐
-//!   programs.rs ── the queue of EXEC, what scripts call ──────────────────────┼──▶ execute ──▶ handler
-//!   waiting.rs, replay.rs ── what was admitted before ────────────────────────┘
+//!   dispatch.rs ── an admitted request ──▶ execute_monitored ──────┐
+//!   compound.rs ── commands of EXEC and scripts ───────────────────┼──▶ execute ──▶ handler
+//!   blocked_clients.rs, replay.rs ── commands admitted earlier ────┘
 //! ```
 //!
-//! Who may run what was decided before, by `admission.rs`. What a command has changed is settled by who has it run.
+//! Permissions have already been checked by `admission.rs`. The caller propagates the command's changes.
 
 use almandine_catalog::Args;
 use almandine_protocol::Reply;
@@ -50,7 +50,7 @@ impl Shard {
     }
 }
 
-/// Runs the handler, and says whether it has done what it was asked; a refusal takes back what it had written.
+/// Runs the handler and returns whether it succeeded. An error replaces any partial reply.
 pub(crate) fn execute(call: &mut Call<'_>) -> bool {
     let start = call.reply.position();
     let outcome: Outcome = match call.command.run {
@@ -61,7 +61,7 @@ pub(crate) fn execute(call: &mut Call<'_>) -> bool {
         | Run::ContainerOr(run, _) => run(call),
         Run::Container(_) => Err(call.command.wrong_arity()),
     };
-    // What consists of others is over after them.
+    // A transaction or script has not run yet; `finish_compound` handles its tracking state.
     if call.session.tracking != Tracks::Nothing && call.program.is_none() {
         observers::note_reads(call);
     }
@@ -72,7 +72,8 @@ pub(crate) fn execute(call: &mut Call<'_>) -> bool {
     false
 }
 
-/// The same for a client: those who MONITOR see it. A script is seen before what it calls, EXEC after its queue.
+/// Like [`execute`], and also feeds MONITOR. A script appears before the commands it calls, EXEC after its queued
+/// commands.
 pub(crate) fn execute_in_sight(call: &mut Call<'_>) {
     execute(call);
     if !call.others.outgoing.monitors.is_empty()
@@ -82,7 +83,7 @@ pub(crate) fn execute_in_sight(call: &mut Call<'_>) {
     }
 }
 
-/// What `execute_in_sight` has left for the time after a program.
+/// Does the tracking and MONITOR work that `execute_monitored` defers until a transaction or script has run.
 pub(super) fn conclude_program(call: &mut Call<'_>, is_transaction: bool) {
     if call.session.tracking != Tracks::Nothing {
         call.session.tracking.forget_caching();

@@ -1,7 +1,7 @@
-//! Active expiry: keys, fields and members whose time is up are removed though nobody asks for them.
+//! Active expiry: removes expired keys, fields and members that no client accesses.
 //!
-//! Each tick begins a cycle through the databases. A cycle runs in short slices with requests in between, so millions of keys that
-//! expire together go quickly and delay nobody by much.
+//! Each tick starts a cycle through the databases. A cycle runs in short time slices between requests, so millions of
+//! keys that expire together are removed quickly with little added latency.
 
 use std::time::{Duration, Instant};
 
@@ -10,33 +10,34 @@ use almandine_storage::Databases;
 use super::Shard;
 use crate::stats::{Stats, latency};
 
-/// Buckets of a table that are looked at between two looks at the clock; a bucket holds up to 7 keys.
+/// Buckets scanned between clock reads. A bucket holds up to 7 keys.
 const BUCKETS_PER_STEP: usize = 8;
-/// The cycle stays with a table as long as so many steps find so many keys.
+/// The cycle keeps scanning a table while each sample of this many steps finds at least `MIN_EXPIRED_PER_SAMPLE` keys.
 const STEPS_PER_SAMPLE: usize = 8;
 const FOUND_TO_GO_ON: usize = 16;
-/// Fields and members that are removed between two looks at the clock.
+/// Fields and members removed between clock reads.
 const FIELDS_PER_STEP: usize = 4;
 /// A slice takes a third of the time that requests have taken since the last one, within these bounds: expiry keeps up with a
 /// busy node.
 const SLICE_MIN: Duration = Duration::from_micros(5);
 const SLICE_MAX: Duration = Duration::from_micros(500);
 
-/// Where the cycle stands between two slices.
+/// The position of the expiry cycle between slices.
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
     db: usize,
-    /// Databases that the cycle has yet to finish; 0 = it is over.
+    /// Databases left in this cycle; 0 if no cycle is running.
     dbs_left: usize,
-    /// Steps of the running sample, and the keys that they have found.
+    /// Steps taken in the current sample.
     steps: usize,
     found: usize,
-    /// When the last slice of a cycle ended that is not over.
+    /// When the last slice of the running cycle ended.
     paused_at: Option<Instant>,
 }
 
 impl Expiry {
-    /// False if the database has nothing more for this cycle. Keys are looked for; of fields the nearest time is known.
+    /// Runs one step and returns false if the database is done for this cycle. Keys are found by scanning, fields by
+    /// their earliest expiry time.
     fn step(&mut self, dbs: &mut Databases, stats: &mut Stats) -> bool {
         let db = &mut dbs[self.db];
         let fields = db.expire_fields(FIELDS_PER_STEP);
@@ -59,19 +60,19 @@ impl Expiry {
 }
 
 impl Shard {
-    /// Begins a cycle, and runs its first slice.
+    /// Starts a cycle and runs its first slice.
     pub(super) fn begin_expiry(&mut self) {
         self.stats.keyspace.expiry_cut_short += u64::from(self.is_expiring());
         self.expiry.dbs_left = self.dbs.count();
         self.expire_slice();
     }
 
-    /// Whether [`Shard::expire_slice`] is to be called once requests have had their turn.
+    /// Whether a cycle is running, so that [`Shard::expire_slice`] should be called after pending requests.
     pub fn is_expiring(&self) -> bool {
         self.expiry.dbs_left > 0
     }
 
-    /// Goes on with the cycle for some microseconds.
+    /// Continues the cycle for one time slice.
     pub fn expire_slice(&mut self) {
         let paused_at = self.expiry.paused_at.take();
         if !self.may_expire() {
@@ -99,7 +100,7 @@ impl Shard {
             .watch(latency::EXPIRE_CYCLE, took, self.now_ms);
     }
 
-    /// On a replica keys expire when the primary says so.
+    /// Whether active expiry may run. A replica waits for its primary to delete expired keys.
     fn may_expire(&self) -> bool {
         self.is_serving()
             && !self.is_busy()

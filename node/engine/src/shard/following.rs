@@ -1,7 +1,8 @@
-//! A replica: the stream of the primary, carried out as it comes and passed on as it stands.
+//! Applies the primary's replication stream on a replica and appends it unchanged to the journal. Also installs a full
+//! resync.
 //!
-//! Time stands still for it: keys expire when the primary says so. A transaction is carried out when it is whole; until
-//! then nothing of it counts as received, so a link that breaks in the middle has it sent again.
+//! No key expires while the stream is applied; the primary sends the deletions. A transaction is applied only when it
+//! is complete. Until then it does not advance the offset, so it is sent again if the link breaks.
 
 use std::mem;
 
@@ -17,37 +18,36 @@ use crate::journal::{History, Id};
 use crate::process::moment::Moment;
 use crate::replication::Obstacle;
 
-/// See the module.
+/// The state of the incoming replication stream.
 #[derive(Debug)]
 pub struct Following {
-    /// Its database is the one that the stream has selected.
+    /// Tracks the database that the stream has selected.
     session: Session,
-    /// The requests of a transaction that is not whole.
+    /// The requests of an incomplete transaction.
     queued: Option<Vec<OwnedRequest>>,
-    /// Its bytes.
+    /// The raw bytes of the incomplete transaction.
     open: Vec<u8>,
     out: Vec<u8>,
 }
 
-/// What a piece of the stream has asked for.
+/// The result of applying a chunk of the stream.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Followed {
-    /// The primary wants to know how far we are.
+    /// Whether the primary sent REPLCONF GETACK.
     pub wants_acknowledgement: bool,
 }
 
-/// A copy of all data of a primary.
+/// The dataset received in a full resync.
 #[derive(Debug)]
 pub struct Copy {
-    /// The data.
     pub dbs: Databases,
     /// The replication IDs of the primary's stream.
     pub history: History,
-    /// The offset at which the stream follows.
+    /// The offset at which the stream continues.
     pub offset: u64,
-    /// The database that the stream has selected there.
+    /// The database selected at that offset.
     pub db: usize,
-    /// The code of each library of functions.
+    /// The source code of each function library.
     pub functions: Vec<Vec<u8>>,
 }
 
@@ -63,10 +63,10 @@ impl Default for Following {
 }
 
 impl Shard {
-    /// Carries out a piece of the primary's stream and hands it on to the journal as it stands.
+    /// Applies a chunk of the replication stream and buffers it unchanged for the journal.
     ///
     /// # Errors
-    /// The request that cannot be carried out. Everything before it is done.
+    /// Describes the first request that cannot be applied. All earlier ones have been applied.
     pub fn follow(&mut self, now: Moment, requests: Requests<'_>) -> Result<Followed, Obstacle> {
         self.end_program();
         self.begin(now);
@@ -78,7 +78,7 @@ impl Shard {
         let mut effects = Effects::default();
         let outcome = self.follow_all(requests, &mut following, &mut effects);
         if outcome.is_err() {
-            // It may be half a transaction: nobody may go on from here.
+            // A transaction may be half applied, so change the replication ID to rule out a partial resync.
             self.node.journal.rename(Id::new(self.rng.bits()));
         }
         self.following = following;
@@ -96,7 +96,7 @@ impl Shard {
         effects: &mut Effects,
     ) -> Result<Followed, Obstacle> {
         let mut followed = Followed::default();
-        // The bytes before this place are with the effects or with the open transaction.
+        // Bytes before this position have been copied to `writes` or to the incomplete transaction.
         let mut taken = 0;
         let mut start = 0;
         self.ahead
@@ -113,7 +113,7 @@ impl Shard {
                     continue;
                 }
                 let queued = following.queued.take().unwrap_or_default();
-                // Where the transaction begins.
+                // Errors report the offset at which the transaction starts.
                 let before = effects.bytes().len();
                 for request in &queued {
                     let known = self.knows(request.args());
@@ -152,7 +152,7 @@ impl Shard {
         Ok(followed)
     }
 
-    /// `before` = bytes of the stream before the request that the journal does not have yet.
+    /// Applies one request. `unjournaled` is the number of preceding stream bytes that are not in the journal yet.
     fn follow_one(
         &mut self,
         args: Args<'_>,
@@ -175,7 +175,8 @@ impl Shard {
         }
     }
 
-    /// The link begins anew where the journal stands, perhaps under another id: what was received of a transaction comes again.
+    /// Resumes the stream after a partial resync, possibly under a new replication ID. Discards an incomplete
+    /// transaction, which is sent again.
     pub fn continue_stream(&mut self, id: Option<Id>, history: Option<History>) {
         self.end_program();
         self.following.queued = None;
@@ -188,14 +189,15 @@ impl Shard {
         self.node.call_writer();
     }
 
-    /// Takes the stream back to `offset`. A new term starts there, so no ID names the undone bytes any more.
+    /// Rewinds the stream to `offset`. A new term starts there, so no replication ID covers the undone bytes.
     pub fn rewind_stream(&mut self, offset: u64) {
         let mut history = self.node.journal.history();
         history.begin(Id::new(self.rng.bits()), offset);
         self.node.journal.restart(history, offset);
     }
 
-    /// Drops all keys and functions before they are loaded again. Clients get `-LOADING` until [`Shard::end_reload`].
+    /// Drops all keys and functions before they are loaded again. Clients get `-LOADING` until
+    /// [`Shard::finish_reload`].
     pub fn unload(&mut self) {
         self.end_program();
         self.node.saving.set_loading(true);
@@ -215,22 +217,24 @@ impl Shard {
         self.phase = Phase::Serving;
     }
 
-    /// The database that a reader of the journal up to its end has selected.
+    /// Returns the database that is selected at the end of the journal.
     pub fn stream_db(&self) -> usize {
         let own = self.changes.effects.as_ref().and_then(Effects::db);
         own.unwrap_or(self.following.session.db)
     }
 
-    /// The stream goes on in this database: that of the files that were read, or of our own stream.
+    /// Resets the stream state with `db` selected, as left by the loaded files or by this node's own stream.
     pub fn follow_in(&mut self, db: usize) {
         self.following = Following::default();
         self.following.session.db = db.min(self.dbs.count() - 1);
     }
 
-    /// Removes everything, to make room for a copy; clients wait meanwhile. The files keep what they hold.
+    /// Drops all keys to free memory for a full resync. Clients get `-LOADING` meanwhile. Files on disk are not
+    /// changed.
     pub fn make_room_for_copy(&mut self) {
         self.end_program();
-        // What a group had before it was told to copy others is given up: no replica is to bring it back.
+        // A group that replicates from an external primary discards its old data on purpose, so no replica should be
+        // promoted to restore it.
         let cluster_view = self.cluster.cluster_view();
         let is_given_up = cluster_view.is_some_and(|cluster_view| cluster_view.leads_copy());
         self.node.replication.set_emptied(true);
@@ -242,7 +246,7 @@ impl Shard {
         self.replace_all(empty);
     }
 
-    /// A copy takes the place of everything.
+    /// Replaces all keys, functions and the replication history with those of a full resync.
     pub fn adopt(&mut self, copy: Copy) {
         self.end_program();
         let Copy {
@@ -263,20 +267,21 @@ impl Shard {
         self.serve_ready();
     }
 
-    /// There is no copy, and nothing any more of what was here. The next one may come; should this node lead before, its stream
-    /// begins with that.
+    /// Resumes serving with an empty dataset after a failed full resync. If the node is promoted before another one
+    /// succeeds, its stream starts with FLUSHALL.
     pub fn give_copy_up(&mut self) {
         self.phase = Phase::Serving;
         self.node.journal.begin_term(Id::new(self.rng.bits()));
         self.follow_in(0);
     }
 
-    /// Whether the keys are all that the node has, and may take the place of what its files hold.
+    /// Whether the keyspace is the node's real dataset and may overwrite its files. False while loading or emptied for
+    /// a resync.
     pub fn holds_data(&self) -> bool {
         self.is_serving() && !self.node.replication.is_emptied()
     }
 
-    /// Whoever would bring the copy is followed no more.
+    /// Aborts the full resync for which the shard was emptied, if any. Called when the primary changes.
     pub(super) fn await_no_copy(&mut self) {
         if self.phase == Phase::Emptied {
             self.give_copy_up();

@@ -1,21 +1,21 @@
-//! Web pages that make a browser talk to us: the lines of their HTTP request would be executed one by one, the first being
-//! refused and those of the body not. `POST` and `Host:` betray them; they get no answer.
+//! Protection against cross-protocol scripting. A web page can make a browser send an HTTP request whose body lines
+//! would run as inline commands. A connection that sends `POST` or `Host:` is closed without a reply.
 
 use almandine_catalog::Args;
 use tracing::warn;
 
 use crate::clients::session::Session;
 
-/// An attacker must not fill the log.
+/// Keeps an attacker from flooding the log.
 const WARNING_INTERVAL_MS: i64 = 60_000;
 
-/// Says in the log that it happens, once a minute.
+/// Logs a warning at most once a minute.
 #[derive(Debug, Default)]
 pub(super) struct Foreign {
     warned_ms: Option<i64>,
 }
 
-/// Whether the request is a line of HTTP that no client of ours sends.
+/// Whether the request is an HTTP line that no Redis client sends.
 pub(super) fn is_http(args: Args<'_>) -> bool {
     args.is(0, "post") || args.is(0, "host:")
 }

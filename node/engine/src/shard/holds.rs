@@ -1,5 +1,4 @@
-//! Requests that must wait because of the keys they change: those of a snapshot that are not saved yet, and those on their
-//! way to another server.
+//! Delays writes to keys that a snapshot has not saved yet or that MIGRATE is transferring.
 
 use almandine_catalog::databases::DatabaseSpec;
 use almandine_catalog::{Args, Flags, keys};
@@ -9,14 +8,14 @@ use crate::clients::session::Session;
 use crate::commands::{Command, table};
 
 impl Shard {
-    /// Whether there may be keys that nobody may change now.
+    /// Whether a snapshot or a migration is in progress.
     #[inline]
     pub(super) fn holds_keys(&self) -> bool {
         self.is_saving() || !self.others.migrations.is_empty()
     }
 
-    /// Whether a request must wait: keys that it changes are long and not written whole into the snapshot, or so much was
-    /// written for others that the walk must go on first, or they are migrating.
+    /// Whether a request must wait because a key that it writes is migrating or not yet saved. An unsaved key delays it
+    /// if the value is large or the snapshot's buffer is full.
     #[cold]
     pub(super) fn must_wait(
         &mut self,
@@ -47,7 +46,7 @@ impl Shard {
         // FLUSHALL and SWAPDB change every key.
         let mut is_held = command.keys.is_empty() && !self.others.migrations.is_empty();
         let (keyspace, migrations) = (&mut self.dbs[db], &self.others.migrations);
-        // A request whose keys cannot be told is refused by its handler.
+        // If the keys cannot be extracted, the handler rejects the request.
         let _ = keys::each(command, args, |key| {
             let Some(key) = args.get(key.at) else { return };
             is_held |= keyspace.must_wait(key) || migrations.holds(db, key);

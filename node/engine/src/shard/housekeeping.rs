@@ -1,17 +1,17 @@
-//! What a shard does by itself: expiry (expiry.rs), clients that have waited long enough.
+//! The shard's periodic work: timeouts, suspended scripts and searches, active expiry, client eviction and statistics.
 
 use std::time::Duration;
 
 use super::Shard;
 
-/// How long a program that rests runs each time: most of the time between two calls.
+/// How long a suspended script runs per tick. This is most of the tick interval.
 const PROGRAM_SLICE: Duration = Duration::from_millis(8);
 
-/// How long searches in vector sets go on each time, by whole turns.
+/// How long suspended vector searches run per tick. Checked only between search steps.
 const SEARCH_SLICE: Duration = Duration::from_millis(4);
 
 impl Shard {
-    /// Removes keys whose time is up, and answers clients that have waited long enough. Called every few milliseconds.
+    /// Runs the periodic work. Called every few milliseconds.
     pub fn tick(&mut self) {
         self.time_out_waiters();
         if self.is_busy() {
@@ -19,7 +19,7 @@ impl Shard {
         }
         self.go_on_with_searches();
         self.begin_expiry();
-        // What is held for clients and replicas may have grown though nobody writes.
+        // Client and replica buffers can grow without any write.
         self.note_excess();
         self.close_largest_clients();
         if self.others.blocked.acknowledgement_count() > 0 {
@@ -44,9 +44,9 @@ impl Shard {
             || (!self.role.is_replica() && self.dbs.iter().any(|db| db.has_ttls()))
     }
 
-    /// Others must know whether the node has keys of its own before it joins them.
+    /// Publishes whether the node has keys, which determines whether it may join a cluster or group.
     pub fn tell_keys(&self) {
-        // Slots are spread only if there are keys.
+        // Slots are distributed over shards only if there are keys.
         if let Some(cluster) = &self.node.cluster
             && !self.is_spread()
         {
@@ -63,7 +63,7 @@ impl Shard {
         }
     }
 
-    /// Searches that rest go on, one after the other: their commands run again.
+    /// Resumes suspended searches in turn by running their commands again.
     fn go_on_with_searches(&mut self) {
         let began = self.stats.now();
         while let Some(client) = self.others.searches.next() {
@@ -78,7 +78,7 @@ impl Shard {
         }
     }
 
-    /// Journals and tells what look-ups have found expired.
+    /// Records the keys and fields that have expired, for the journal, notifications and statistics.
     #[inline(always)]
     pub(super) fn note_expired(&mut self) {
         self.changes.note_expired(&mut self.dbs);

@@ -6,9 +6,9 @@ use crate::journal::{Changes, Journal};
 /// Writes that have been appended to the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Journalled {
-    /// The offset after them.
+    /// The journal offset after the writes.
     pub offset: u64,
-    /// Whether replies wait until they are durable.
+    /// Whether replies wait until the writes are durable.
     pub is_awaited: bool,
 }
 

@@ -1,7 +1,7 @@
-//! What a node finds on its disk when it starts, read in slices so that clients are told to wait meanwhile.
+//! Loads the AOF or the RDB file at startup, in time slices so that clients get `-LOADING` meanwhile.
 //!
-//! Nothing expires while the append-only file is read: whether a key was removed when its time was up is written in it. A
-//! snapshot that stands alone is read without the keys whose time is up.
+//! No key expires while the AOF is replayed, because it records expirations as deletions. Expired keys in a standalone
+//! RDB file are skipped.
 
 mod fingerprint;
 mod snapshot;
@@ -34,37 +34,37 @@ use crate::process::moment::{Moment, now_ms};
 use crate::process::progress::Progress;
 use crate::scripting::functions::Policy;
 
-/// Units read between two looks at the clock.
+/// Requests or transactions replayed between clock reads.
 const UNITS_PER_LOOK: usize = 64;
 
-/// Reads the append-only file, or else the snapshot, into a shard.
+/// Loads the AOF, or otherwise the RDB file, into a shard.
 #[derive(Debug)]
 pub struct Loader {
     /// `appendonly` when loading started.
     appendonly: bool,
     manifest: Option<Manifest>,
-    /// Still to be read, the last one may have a torn tail.
+    /// The files left to read. Only the last may have a torn tail.
     files: VecDeque<Segment>,
     current: Option<(PathBuf, Contents)>,
     session: Session,
     cuts_torn_tail: bool,
-    /// Of the replication stream, after everything read.
+    /// The replication offset after the files read so far.
     offset: u64,
-    /// Bytes at the beginning of the current file that are none of the stream.
+    /// Leading bytes of the current file that do not count toward the replication offset.
     preamble: u64,
     began: Instant,
-    /// Bytes of all files, and of those that are open or done.
+    /// Total size of all files; `opened_bytes` is the current file's range within it.
     total_bytes: u64,
     opened_bytes: Range<u64>,
     requests: u64,
-    /// How snapshots are read, and what time it is for their keys.
+    /// Encoding thresholds for values decoded from RDB data.
     limits: Thresholds,
     rng: Rng,
     trust: rdb::Trust,
     now_ms: i64,
-    /// Keys of snapshots that were read, and those that were not because their time was up.
+    /// Numbers of RDB keys loaded and skipped as expired.
     keys: (u64, u64),
-    /// What the last snapshot says of the replication stream.
+    /// The replication history and offset stored in the last RDB file.
     stream: Option<(History, u64)>,
     fingerprint: Option<Id>,
     out: Vec<u8>,
@@ -79,49 +79,49 @@ struct Segment {
     preamble: u64,
 }
 
-/// What a file holds: a snapshot, requests, or one behind the other.
+/// The section of the file being read. A file has RDB data, commands, or RDB data followed by commands.
 #[derive(Debug)]
 enum Contents {
     Snapshot(SnapshotFile),
     Requests(Requests<Rest>),
 }
 
-/// What was read already of a file, and the file.
+/// The bytes that were read ahead, followed by the rest of the file.
 type Rest = Chain<Cursor<Vec<u8>>, BufReader<File>>;
 
-/// What was found.
+/// The result of loading.
 #[derive(Debug)]
 pub struct Recovered {
     /// `appendonly` when loading started; CONFIG SET may have changed it since.
     pub appendonly: bool,
-    /// The files that were read.
+    /// The AOF manifest, if the AOF is enabled and has files.
     pub manifest: Option<Manifest>,
-    /// Offset of the replication stream after the last of them.
+    /// The replication offset after the last file.
     pub offset: u64,
-    /// Whose stream that is, where a snapshot says so and nothing has come after it.
+    /// The replication history, if a standalone RDB file recorded one.
     pub history: Option<History>,
-    /// In a cluster or group: an ID that every node derives from the same files, for files that name none.
+    /// In a cluster or group, a replication ID derived from the file contents, for files that record none.
     pub fingerprint: Option<Id>,
-    /// Keys of a snapshot that were read, and those that were not because their time was up.
+    /// Numbers of RDB keys loaded and skipped as expired.
     pub keys: (u64, u64),
-    /// The database that the stream has selected there.
+    /// The database selected at `offset`.
     pub db: usize,
 }
 
 /// Why a node cannot start from its files.
 #[derive(Debug)]
 pub enum LoadError {
-    /// The directory.
+    /// The AOF directory or its manifest is unusable.
     Log(LogError),
-    /// One of the files.
+    /// A file is unreadable or malformed.
     File(PathBuf, BadFile),
-    /// A snapshot.
+    /// RDB data cannot be decoded.
     Snapshot(PathBuf, rdb::Error),
-    /// What a snapshot holds does not fit into this node.
+    /// Decoded RDB contents cannot be loaded into this node.
     Unfit(PathBuf, String),
-    /// After so many bytes an append-only file holds no whole request, and may not be cut, for this reason.
+    /// An AOF has an incomplete command at this offset and cannot be truncated, for the given reason.
     Torn(PathBuf, u64, &'static str),
-    /// A request that cannot be carried out: offset, and why.
+    /// The command at this offset failed, for the given reason.
     Refused(PathBuf, u64, String),
 }
 
@@ -164,7 +164,8 @@ impl std::error::Error for LoadError {
 }
 
 impl Loader {
-    /// Finds the files. `session` runs their requests; no client is behind it. `seed` decides the random choices.
+    /// Locates the files to load. `session` is the internal session that replays their commands, and `seed` seeds the
+    /// RNG.
     pub fn new(params: &Params, session: Session, seed: u64) -> Result<Self, LoadError> {
         let (manifest, files) = match params.appendonly {
             true => append_only_files(params)?,
@@ -197,7 +198,7 @@ impl Loader {
         })
     }
 
-    /// Reads for about as long as `budget`; at the end, what was found.
+    /// Loads for about `budget`. Returns the result once all files have been read.
     pub fn step(
         &mut self,
         shard: &mut Shard,
@@ -211,7 +212,7 @@ impl Loader {
                     return Ok(Some(self.recovered(shard.key_count())));
                 }
                 self.read_piece(shard)?;
-                // A piece of a snapshot is a whole batch.
+                // One RDB step loads a batch of keys, so check the clock after each.
                 if matches!(self.current, Some((_, Contents::Snapshot(_)))) {
                     break;
                 }
@@ -220,7 +221,7 @@ impl Loader {
         Ok(None)
     }
 
-    /// Shows in INFO, and from time to time in the log, how far loading is.
+    /// Reports the loading progress in INFO, and periodically in the log.
     pub fn report_progress(&self, saving: &Saving) {
         let position = match &self.current {
             Some((_, Contents::Snapshot(file))) => file.position,
@@ -236,7 +237,7 @@ impl Loader {
         );
     }
 
-    /// Opens the next file if none is open; false if there is none.
+    /// Opens the next file unless one is open. Returns false if none is left.
     fn is_reading(&mut self) -> Result<bool, LoadError> {
         if self.current.is_some() {
             return Ok(true);
@@ -256,7 +257,7 @@ impl Loader {
         self.offset = start_offset.unwrap_or(self.offset);
         self.preamble = preamble;
         self.opened_bytes = self.opened_bytes.end..self.opened_bytes.end + size_of_file(&path);
-        // As every server begins a file.
+        // Every file starts in database 0, as in Redis.
         self.session.db = 0;
         let contents = match is_snapshot || self.manifest.is_none() {
             true => Contents::Snapshot(self.open_snapshot(&path, file)?),
@@ -312,8 +313,8 @@ impl Loader {
         Ok(())
     }
 
-    /// Cuts the file to its `good` bytes, if nothing stands behind them but one request or transaction that was not written to
-    /// its end: the one that begins `at`.
+    /// Truncates the file to `valid_len`, provided that only one partly written request or transaction follows. The
+    /// incomplete request starts at `torn_at`.
     fn cut_torn_end(&self, path: &Path, good: u64, at: u64) -> Result<(), LoadError> {
         let refused = |reason| Err(LoadError::Torn(path.to_owned(), good, reason));
         if !self.files.is_empty() {
@@ -370,12 +371,12 @@ impl Loader {
     }
 }
 
-/// For the progress report only: a file that cannot be read fails when it is opened.
+/// Returns the size for progress reports, or 0 on error. An unreadable file fails later, when it is opened.
 fn size_of_file(path: &Path) -> u64 {
     RealDisk.length(path).unwrap_or(0)
 }
 
-/// The files of the append-only directory. A file of the versions before there was one moves into it.
+/// Lists the files of the AOF directory, after moving a legacy single-file AOF into it.
 fn append_only_files(params: &Params) -> Result<(Option<Manifest>, VecDeque<Segment>), LoadError> {
     let (dir, name) = (Path::new(&params.appenddirname), &params.appendfilename);
     if Log::upgrade(&RealDisk, dir, name).map_err(LoadError::Log)? {
@@ -397,7 +398,7 @@ fn append_only_files(params: &Params) -> Result<(Option<Manifest>, VecDeque<Segm
     Ok((Some(manifest), files))
 }
 
-/// Where there is a snapshot and no append-only file yet, that is to begin with the snapshot.
+/// Plans a new AOF whose base is the RDB file, if there is one.
 fn without_manifest(params: &Params) -> (Option<Manifest>, VecDeque<Segment>) {
     let (dir, snapshot) = (Path::new(&params.appenddirname), snapshot_file(params));
     let manifest = snapshot.front().map(|file| {
@@ -410,7 +411,7 @@ fn without_manifest(params: &Params) -> (Option<Manifest>, VecDeque<Segment>) {
     (manifest, snapshot)
 }
 
-/// What an operator can do about an append-only file that is damaged there.
+/// Appends recovery instructions for an AOF that is damaged at `offset`.
 fn write_remedy(f: &mut fmt::Formatter<'_>, path: &Path, offset: u64) -> fmt::Result {
     write!(
         f,
@@ -420,7 +421,7 @@ fn write_remedy(f: &mut fmt::Formatter<'_>, path: &Path, offset: u64) -> fmt::Re
     )
 }
 
-/// Whether there may be something to read.
+/// Whether there may be an AOF or RDB file to load.
 pub fn has_files(params: &Params) -> bool {
     params.appendonly || !snapshot_file(params).is_empty()
 }
@@ -436,10 +437,10 @@ fn snapshot_file(params: &Params) -> VecDeque<Segment> {
     file.into_iter().collect()
 }
 
-/// Carries the requests of a unit out.
+/// Replays one request or transaction.
 ///
 /// # Errors
-/// Why one of them cannot be carried out.
+/// Describes the first command that fails.
 fn apply(
     shard: &mut Shard,
     unit: &Unit,
@@ -463,13 +464,12 @@ fn apply(
 }
 
 impl Shard {
-    /// Reads the append-only file, which must hold all effects, and puts what it holds in the place of everything (DEBUG
-    /// LOADAOF).
+    /// Replaces the dataset with the contents of the AOF, which must contain all writes (DEBUG LOADAOF).
     ///
     /// # Errors
-    /// Why it cannot be read; the keys are as they were.
+    /// Fails if the AOF cannot be loaded. The dataset is then unchanged.
     pub fn reload_log(&mut self) -> Result<(), LoadError> {
-        // What is read stands in the stream already.
+        // The replayed commands are already in the journal.
         let effects = self.changes.effects.take();
         let seed = self.rng.bits();
         let empty = self.node.empty_databases(seed);
@@ -489,7 +489,7 @@ impl Shard {
         loaded.map(drop)
     }
 
-    /// What was loaded here or elsewhere takes the place of all functions.
+    /// Replaces all function libraries. Keeps the old ones on failure.
     pub(super) fn replace_functions(&mut self, codes: &[Vec<u8>]) {
         if let Err(fault) = self.scripting.functions.restore(codes, Policy::Flush) {
             let reason = String::from_utf8_lossy(fault.text_bytes()).into_owned();
@@ -500,7 +500,7 @@ impl Shard {
         }
     }
 
-    /// Time stands still at its beginning: nothing expires.
+    /// Sets the shard's time to 0 so that nothing expires, and disables notifications.
     fn stop_the_clock(&mut self) {
         self.now_ms = now_ms();
         let access = self.access();

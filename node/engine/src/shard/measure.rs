@@ -1,4 +1,5 @@
-//! How the dispatcher measures: quick commands in runs, the others alone. What is counted stands in `stats/`.
+//! Times commands for `stats/`. Consecutive fast commands form a *run* that shares one measurement; all other commands
+//! are timed individually.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,7 +29,7 @@ impl Shard {
         }
     }
 
-    /// Others see what the client does: the last request.
+    /// Publishes the client's last command and MULTI state for CLIENT LIST.
     pub(super) fn show(&self, session: &mut Session) {
         let index = self.last.map_or(u32::MAX, |id| id.index() as u32);
         session.client.last_command.store(index, Ordering::Relaxed);
@@ -43,7 +44,7 @@ impl Shard {
 }
 
 impl CommandTimer<'_> {
-    /// Books the open run of this batch, if there is one.
+    /// Records the open run of this batch, if any.
     #[inline]
     pub(super) fn close_run(&mut self, requests: Requests<'_>, session: &Session) {
         if self.stats.meter.is_empty() {
@@ -57,13 +58,13 @@ impl CommandTimer<'_> {
         }
     }
 
-    /// As [`Self::close_run`]; what follows, up to the next command, is nobody's time.
+    /// Like [`Self::close_run`], but the time until the next command is not charged to any command.
     pub(super) fn interrupt_run(&mut self, requests: Requests<'_>, session: &Session) {
         self.close_run(requests, session);
         self.stats.meter.pause();
     }
 
-    /// The last command of the run wrote a long reply, so it ends the run.
+    /// Closes the run because its last command wrote a large reply.
     #[cold]
     pub(super) fn close_large(
         &mut self,
@@ -73,7 +74,7 @@ impl CommandTimer<'_> {
     ) {
         let last = self.stats.meter.requests().end - 1;
         self.close_run(requests, session);
-        // Its time is a share of the run's, which is looked at already.
+        // Only the size is checked here; `close_run` has checked the duration.
         self.log(requests, last, Duration::ZERO, written, session);
     }
 
@@ -99,7 +100,8 @@ impl CommandTimer<'_> {
         }
     }
 
-    /// Books a command that did not join a run. One that waits is booked when it has its answer.
+    /// Records an individually timed command. A command that blocks is returned instead, and recorded when it
+    /// completes.
     pub(super) fn measure_alone(
         &mut self,
         id: CommandId,
@@ -134,7 +136,7 @@ impl CommandTimer<'_> {
     }
 }
 
-/// Bytes that leave of those written: CLIENT REPLY may keep them back.
+/// Returns how many of the `written` bytes are sent, given the CLIENT REPLY mode.
 fn sent(session: &Session, written: usize) -> usize {
     match session.replies {
         Replies::On => written,
@@ -166,7 +168,7 @@ mod tests {
         static LOOKS: Cell<u32> = const { Cell::new(0) };
     }
 
-    /// A clock on which ten microseconds pass between two looks, and never else.
+    /// A fake clock that advances by ten microseconds on each read.
     fn clock() -> Instant {
         static START: LazyLock<Instant> = LazyLock::new(Instant::now);
         let looks = LOOKS.get() + 1;
@@ -198,7 +200,7 @@ mod tests {
             }
         }
 
-        /// Runs lines as one batch; says how often the clock was looked at.
+        /// Runs `lines` as one batch and returns the number of clock reads.
         fn run(&mut self, lines: &[&str]) -> u32 {
             let session = self.session.clone();
             let (session, looks) = self.run_as(session, lines);
@@ -230,12 +232,12 @@ mod tests {
             self.shard.stats.commands.row(id(name))
         }
 
-        /// Calls and microseconds.
+        /// Returns a command's call count and total microseconds.
         fn booked(&self, name: &str) -> (u64, u64) {
             (self.row(name).calls, self.row(name).micros())
         }
 
-        /// What a log holds, newest first.
+        /// Returns the entries of a command log, newest first.
         fn logged(&self, kind: crate::stats::commandlog::Kind) -> Vec<(u64, String)> {
             let entries = self.shard.stats.log.entries(kind);
             entries
@@ -269,12 +271,12 @@ mod tests {
     #[test]
     fn a_command_that_may_be_slow_is_measured_alone() {
         let mut stage = Stage::new(|_| {});
-        // Looks: begin, end of the GETs, end of LRANGE, end of LRANGE, end of the last GET.
+        // Clock reads: at the start, after the two GETs, after each LRANGE, and after the last GET.
         let lines = ["get k", "get k", "lrange l 0 -1", "lrange l 0 -1", "get k"];
         assert_eq!(stage.run(&lines), 5);
         assert_eq!(stage.booked("get"), (3, 20));
         assert_eq!(stage.booked("lrange"), (2, 20));
-        // Without a run before it, the begin of the batch is the begin of the command.
+        // The first command of a batch reuses the batch's start time.
         assert_eq!(stage.run(&["lrange l 0 -1"]), 2);
     }
 
@@ -290,7 +292,7 @@ mod tests {
         assert_eq!(stage.booked("get"), (3, 30));
         assert_eq!(stage.booked("lrange"), (1, 10));
         assert_eq!(stage.booked("hset"), (1, 10));
-        // EXEC takes as long as what it runs, and began when the queue was full.
+        // The time of EXEC includes running its commands, but not queueing them.
         assert_eq!(stage.booked("exec"), (1, 50));
         assert_eq!(stage.booked("multi"), (1, 10));
         let client = &stage.session.client;
@@ -326,14 +328,14 @@ mod tests {
         );
         stage.run(&["multi", "get e", "exec"]);
         let logged = stage.logged(Kind::Slow);
-        // EXEC is not logged, what it runs is.
+        // The queued commands are logged, but EXEC is not.
         assert_eq!(logged[..2], [(10, "get e".into()), (10, "multi".into())]);
     }
 
     #[test]
     fn every_command_of_a_slow_run_is_logged() {
         let mut stage = Stage::new(|params| params.slowlog_log_slower_than = 1000);
-        // A thread that is suspended again and again: a millisecond and a half pass between two looks.
+        // Simulates a thread that keeps being preempted: 1.5 ms pass between clock reads.
         fn suspended() -> Instant {
             clock() + Duration::from_micros(1500) * LOOKS.get()
         }
@@ -354,7 +356,7 @@ mod tests {
         let long = "x".repeat(90);
         let set = format!("set k {long}");
         stage.run(&["get k", &set, "get k", "strlen k"]);
-        // Every argument is cut at 128 bytes, which this one does not reach.
+        // Logged arguments are truncated at 128 bytes; this one is shorter.
         assert_eq!(stage.logged(Kind::LargeRequest), []);
         assert_eq!(stage.logged(Kind::LargeReply), [(97, "get k".into())]);
         let long = "x".repeat(100);
@@ -387,7 +389,7 @@ mod tests {
         assert_eq!(stage.booked("blpop"), (0, 0));
         assert!(waiter.client.profile().blocked_memory > 0);
         stage.run(&["ping", "rpush l a", "ping"]);
-        // Ten microseconds when it began to wait and ten when it was served; the run before was closed.
+        // Ten microseconds to block and ten to be served. The preceding run was closed first.
         assert_eq!(stage.booked("blpop"), (1, 20));
         assert_eq!(
             (stage.booked("rpush"), stage.booked("ping")),

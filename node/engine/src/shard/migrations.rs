@@ -1,4 +1,4 @@
-//! What the shard does when keys leave for another server (MIGRATE), and when that has answered.
+//! The shard's side of MIGRATE: watches the keys during the transfer and deletes them afterwards.
 
 use almandine_catalog::OwnedRequest;
 use almandine_protocol::Reply;
@@ -6,21 +6,21 @@ use almandine_protocol::Reply;
 use super::Shard;
 use crate::clients::session::Session;
 
-/// Stands for a migration among those who watch keys; ids of clients count from 1.
+/// Distinguishes a migration's ticket from client IDs, which count from 1, in the WATCH table.
 const WATCHERS: u64 = 1 << 63;
 
-/// What has come of a migration.
+/// The result of a MIGRATE transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Moved {
-    /// Whether the other server has taken the key, for the first keys; it has said nothing of the others.
+    /// Whether the target accepted each key. Keys beyond the end got no reply.
     pub taken: Vec<bool>,
-    /// What the client is told, if not all went well.
+    /// The error reply for the client, if any.
     pub error: Option<String>,
 }
 
 impl Shard {
-    /// The keys of migrations that begin in this batch are watched: a change that nobody could hold back (a blocked command
-    /// that is served, a key that expires) must not be lost.
+    /// Watches the keys of the migration that has just started. Changes that cannot be delayed (serving a blocked
+    /// command, expiry) must not be lost.
     pub(super) fn watch_migration(&mut self) {
         if let Some((ticket, migration)) = self.others.migrations.latest() {
             for key in &migration.keys {
@@ -32,7 +32,8 @@ impl Shard {
         }
     }
 
-    /// The other server has answered, or cannot be reached: keys that it has taken are removed, the client is told.
+    /// Deletes the keys that the target accepted and replies to the client. Called when the transfer has finished or
+    /// failed.
     pub fn finish_migration(&mut self, ticket: u64, moved: Moved) {
         let Some(migration) = self.others.migrations.end(ticket) else {
             return;
@@ -66,7 +67,7 @@ impl Shard {
         let request = OwnedRequest::new(words.into_iter());
         let mut session = Session::internal();
         session.db = db;
-        // DEL refuses nothing.
+        // DEL cannot fail.
         let _ = self.replay(request.args(), &mut session, &mut Vec::new());
     }
 }

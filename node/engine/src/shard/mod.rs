@@ -1,21 +1,41 @@
-//! The keyspace of one shard and everything that must be single-threaded beside it: no socket, no timer. The actors of a shard
-//! and of its connections call it.
+//! One shard's keyspace and the single-threaded state around it. It has no sockets or timers; the shard and connection
+//! actors call it.
 //!
 //! ```text
-//!   run(batch) ── dispatch.rs: one request after the other
-//!       ├── who may run what     admission.rs   routing.rs   slots, and what goes with them      eviction.rs  memory
-//!       │                        consistency.rs   linearizable reads on a durable primary
-//!       ├── running it           executor.rs    programs.rs   EXEC and scripts    measure.rs   how long it takes      ahead.rs     keys of the requests to come
-//!       ├── who must wait        waiting.rs     for a key              deciding.rs  for a decision of the cluster
-//!       │                        holds.rs       for keys that are saved (snapshot.rs) or moved (migrations.rs)
-//!       ├── who is told          observers.rs ──▶ others/, sent after the batch
-//!       └── what has changed     journal/changes.rs ──▶ the journal
-//!
-//!   role.rs           whom it follows, or leads          following.rs, replay.rs   the stream of its primary
-//!   loading.rs        what is on the disk                share.rs                  which slots it has, if there are several shards
-//!   report.rs         what it tells of itself            foreign.rs                who speaks another protocol
-//!   housekeeping.rs   what each tick does                expiry.rs                 keys and fields whose time is up
+//!   run(batch) ──▶ dispatch ──▶ admission ──▶ executor ──▶ handler ──▶ journal_writer
 //! ```
+//!
+//! | area | module | contents |
+//! |---|---|---|
+//! | execution | `requests` | a batch, and why it stopped |
+//! | | `dispatch` | the request loop |
+//! | | `prefetch` | prefetching the keys of upcoming requests |
+//! | | `executor` | calling a handler |
+//! | | `compound` | transactions and scripts |
+//! | | `partition` | distributing slots over several shards |
+//! | checks | `admission` | all checks before a command runs |
+//! | | `authorizer` | ACL checks |
+//! | | `routing` | cluster redirects, the lease, and lost slots |
+//! | | `consistency` | linearizable reads on a durable primary |
+//! | | `cross_protocol` | rejecting HTTP requests |
+//! | blocking | `blocked_clients` | blocking commands |
+//! | | `cluster_wait` | waiting for a cluster change to commit |
+//! | | `busy_keys` | writes to keys that are being saved or migrated |
+//! | | `migrations` | completing MIGRATE |
+//! | maintenance | `tick` | periodic work |
+//! | | `expiry` | active expiry |
+//! | | `eviction`, `victim_pool` | `maxmemory` |
+//! | | `client_eviction` | `maxmemory-clients` |
+//! | persistence | `journal_writer` | appending writes to the journal |
+//! | | `snapshot` | incremental snapshots |
+//! | | `loader` | loading the AOF or RDB file |
+//! | | `replay` | running commands from the AOF or a primary |
+//! | replication | `replica_stream` | applying the primary's stream and full resyncs |
+//! | | `role`, `role_state` | role changes, and the role during a batch |
+//! | | `role_notice` | signalling role changes to clients |
+//! | monitoring | `observers` | MONITOR and client tracking |
+//! | | `timing` | command durations |
+//! | | `report` | metrics |
 
 mod admission;
 mod ahead;
@@ -78,7 +98,7 @@ use crate::stats::Stats;
 pub struct Shard {
     pub(crate) node: Arc<Node>,
 
-    // Fixed for the duration of a batch by `begin`.
+    // Fixed for the duration of a batch by `start_batch`.
     pub(crate) params: Arc<Params>,
     pub(crate) thresholds: Thresholds,
     pub(crate) now_ms: i64,
@@ -119,19 +139,19 @@ pub struct Shard {
     following: following::Following,
 }
 
-/// How far the shard has come since the start.
+/// Whether the shard's dataset is available to clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// It reads what is on the disk; clients are asked to wait.
+    /// Loading from disk; clients get `-LOADING`.
     Loading,
-    /// It has removed everything to make room for a copy; clients are asked to wait.
+    /// Emptied for a full resync; clients get `-LOADING`.
     Emptied,
-    /// It runs requests.
+    /// Serving requests.
     Serving,
 }
 
 impl Shard {
-    /// An empty keyspace. `seed` decides all its random choices.
+    /// Creates a shard with an empty keyspace. `seed` seeds its RNG.
     pub fn new(node: Arc<Node>, pubsub: Rc<RefCell<Subscriptions>>, seed: u64) -> Self {
         let params = node.params();
         Shard {
@@ -166,20 +186,20 @@ impl Shard {
         }
     }
 
-    /// Begins a batch: time and parameters stand still until the next call.
+    /// Starts a batch. The time and the parameters stay fixed until the next call.
     pub fn begin(&mut self, now: Moment) {
         self.consistency
             .set_ack_epoch(self.node.journal.ack_epoch());
-        // What follows from new parameters, or from a new view, must follow for all slots: see `must_gather`.
+        // New parameters or a new cluster view must be applied to all slots at once; see `must_reclaim`.
         let is_spread = self.is_spread();
         if !is_spread && self.node.params_changed(&self.params) {
             self.params = self.node.params();
             self.thresholds = self.params.thresholds();
             self.stats.configure(&self.params);
-            // The limit may be a lower one.
+            // `maxmemory` may have been lowered.
             self.note_excess();
         }
-        // After the parameters: they say how accesses are remembered.
+        // Must follow the parameter update, which selects LRU or LFU tracking.
         self.set_now(now.ms);
         let is_watched = !self.others.watches.is_empty() || !self.others.tracking.is_empty();
         let classes = self.params.notify_keyspace_events;
@@ -195,7 +215,7 @@ impl Shard {
             self.writer
                 .start_batch(&self.node.journal, &mut self.changes);
         }
-        // After the effects: what goes with a slot is journalled.
+        // Must follow the write buffer setup, so that deleting the keys of lost slots is journalled.
         if !is_spread && self.cluster.is_outdated(self.node.cluster.as_ref()) {
             self.look_at_cluster_view();
         }
@@ -203,7 +223,8 @@ impl Shard {
         self.refresh_consistency();
     }
 
-    /// What a replica changes by itself is no part of the stream. What it has changed as a primary in this very batch is.
+    /// Stops buffering writes, because a replica's local writes are not replicated. First flushes those made as primary
+    /// earlier in this batch.
     fn stop_collecting(&mut self) {
         let Some(effects) = &self.changes.effects else {
             return;
@@ -216,10 +237,10 @@ impl Shard {
         self.changes.effects = None;
     }
 
-    /// Hands the effects collected since the last call to the journal, if there were any.
+    /// Appends the writes buffered since the last call to the journal, if any.
     pub fn journal(&mut self) -> Option<Journalled> {
         if self.is_busy() {
-            // What a program has changed is one transaction, whose end is still to come.
+            // The writes of a suspended script form one transaction, which is not complete yet.
             return self.writer.flush(&self.node.journal, None);
         }
         let journalled = self
@@ -232,18 +253,18 @@ impl Shard {
         journalled
     }
 
-    /// Whether it does.
+    /// Whether the dataset is available to clients.
     #[inline]
     pub fn is_serving(&self) -> bool {
         self.phase == Phase::Serving
     }
 
-    /// Until [`Shard::serve_clients`] clients are asked to wait.
+    /// Makes clients get `-LOADING` until [`Shard::serve_clients`].
     pub fn make_clients_wait(&mut self) {
         self.phase = Phase::Loading;
     }
 
-    /// From now on requests are run.
+    /// Starts serving requests after loading.
     pub fn serve_clients(&mut self) {
         self.phase = Phase::Serving;
         self.record_loaded_writes();
@@ -255,7 +276,7 @@ impl Shard {
         self.dbs.set_now(now_ms, access);
     }
 
-    /// How accesses are remembered under the policy in force.
+    /// Returns how key accesses are recorded under the current `maxmemory-policy`.
     fn access(&mut self) -> Access {
         let dice = match self.params.maxmemory_policy.is_lfu() {
             true => self.rng.bits() as u32,
@@ -264,7 +285,7 @@ impl Shard {
         self.params.access(self.now_ms, dice)
     }
 
-    /// The connection of `client` is over.
+    /// Removes all state of a disconnected client.
     pub fn forget(&mut self, client: u64) {
         self.others.watches.unwatch(client);
         self.others.tracking.disable(client);

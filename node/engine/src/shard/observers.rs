@@ -1,4 +1,4 @@
-//! Who else learns of a command that has run: monitors, and the tracking of what its client reads.
+//! Reports executed commands to MONITOR clients and to client-side caching.
 
 use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,14 +10,14 @@ use almandine_catalog::{Flags, Traits, keys};
 use crate::commands::Call;
 use crate::stats::commandlog;
 
-/// Who has sent a command.
+/// The origin of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
     Client,
     Script,
 }
 
-/// Shows a command that has run. Those of administrators are not shown, nor are passwords.
+/// Sends an executed command to MONITOR clients. Skips administrative commands and redacts passwords.
 #[cold]
 pub(super) fn show(call: &mut Call<'_>, source: Source) {
     if call.command.flags.contains(Flags::ADMIN) {
@@ -50,13 +50,13 @@ pub(super) fn show(call: &mut Call<'_>, source: Source) {
     }
 }
 
-/// After a command: what it has read is remembered if its client tracks that.
+/// Records the keys that a command has read, if its client has tracking enabled.
 #[cold]
 pub(super) fn note_reads(call: &mut Call<'_>) {
     let (client, command) = (call.session.id(), call.command);
     if command.flags.contains(Flags::READONLY) && call.session.tracking.remembers() {
         let (args, tracking) = (call.args, &mut call.others.tracking);
-        // A request whose keys cannot be told was refused by its handler.
+        // If the keys cannot be extracted, the handler has rejected the request.
         let _ = keys::each(command, args, |key| {
             if let Some(key) = args.get(key.at) {
                 tracking.remember(client, key);

@@ -1,8 +1,8 @@
-//! Commands that consist of others: the queue of EXEC, and what scripts and functions call.
+//! Runs compound commands: transactions, scripts and functions.
 //!
-//! A handler leaves the [`Program`] and the shard runs it here, each command with the handler that clients reach. All effects
-//! together are one transaction of the journal. A script that takes long rests: until it has ended others are answered BUSY,
-//! and nothing else changes the data.
+//! A handler sets a [`Program`], and the shard runs each of its commands through the normal handler. All their writes
+//! form one transaction in the journal. A slow script is suspended between time slices. Until it finishes, other
+//! clients get `-BUSY` and nothing else changes the data.
 
 mod called;
 #[cfg(test)]
@@ -26,46 +26,47 @@ use crate::process::moment::Moment;
 use crate::scripting::{Program, Running, Script};
 use crate::stats::Done;
 
-/// Commands that a script calls between two looks at the clock.
+/// Commands that a script calls between clock reads.
 const CALLS_PER_LOOK: u32 = 64;
 
-/// A program on its way.
+/// A transaction or script in progress.
 struct Execution {
     queue: std::vec::IntoIter<Queued>,
     script: Option<Run>,
-    /// When the command of the queue began that runs.
+    /// When the current queued command started.
     began: Instant,
 }
 
-/// A script on its way.
+/// A script in progress.
 struct Run {
     script: Script,
     machine: Machine,
-    /// The command of the queue that it is; none if a client has called it.
+    /// The queued command that started the script, or `None` outside a transaction.
     queued: Option<Queued>,
-    /// Where its reply begins.
+    /// Offset of the script's reply in the output buffer.
     start: usize,
-    /// Memory is full, and nothing could be evicted.
+    /// Whether `maxmemory` was exceeded at the start and nothing could be evicted.
     lacks_memory: bool,
     has_written: bool,
-    /// What the client had chosen before.
+    /// The client's database and RESP version, restored when the script finishes.
     client: (usize, Version),
 }
 
-/// A program that rests between two slices of time.
+/// An execution that is suspended between time slices.
 pub(super) struct SuspendedProgram {
     execution: Execution,
     session: Session,
     /// The replies so far.
     out: Vec<u8>,
-    /// Time stands still for it, Unix time in milliseconds.
+    /// Unix time at the start, which stays fixed for the entire execution.
     now_ms: i64,
     /// The acknowledgement epoch in which it started, on a durable primary.
     ack_epoch: Option<u64>,
 }
 
 impl Shard {
-    /// Runs what the command that was called last consists of. The client waits if that takes long.
+    /// Runs the transaction or script that the last handler set up. Blocks the client if a script exceeds
+    /// `busy-reply-threshold`.
     pub(super) fn run_program(
         &mut self,
         args: Args<'_>,
@@ -104,7 +105,7 @@ impl Shard {
         Some(Wait::for_others())
     }
 
-    /// The same for a request that was run elsewhere before: it is run to its end.
+    /// Runs a replayed transaction or script to completion, without suspending it.
     pub(super) fn replay_program(&mut self, session: &mut Session, out: &mut Vec<u8>) {
         let mut execution = match self.program.take() {
             None => return,
@@ -124,7 +125,7 @@ impl Shard {
         self.changes.end_transaction();
     }
 
-    /// Runs a program up to its end, or up to `until`: then it comes back with false.
+    /// Runs until the execution finishes or `deadline` passes. Returns whether it has finished.
     fn go_on(
         &mut self,
         execution: &mut Execution,
@@ -201,7 +202,7 @@ impl Shard {
         execution.began = now;
     }
 
-    /// Lends the machine to a script; none if it may not run, and then the reply says why.
+    /// Takes the Lua VM and starts a script. If the script may not run, writes the error reply and returns `None`.
     fn begin_script(
         &mut self,
         script: Script,
@@ -231,7 +232,7 @@ impl Shard {
         })
     }
 
-    /// Runs a script up to its end, or up to `until`.
+    /// Runs until the script finishes or `deadline` passes. Returns whether it has finished.
     fn go_on_with_script(
         &mut self,
         run: &mut Run,
@@ -239,7 +240,7 @@ impl Shard {
         out: &mut Vec<u8>,
         until: Option<Instant>,
     ) -> bool {
-        // What was written for the client before is not the script's.
+        // Set aside values spliced into earlier replies, so that they do not mix with the replies to the script.
         let attached = std::mem::take(&mut session.attached);
         let mut called = 0_u32;
         let is_over = loop {
@@ -247,7 +248,7 @@ impl Shard {
                 Step::Command => {
                     self.run_called(run, session);
                     called += 1;
-                    // The machine looks at the clock by its own instructions, of which these are few.
+                    // The VM checks the clock by instruction count, and a command call takes few instructions.
                     let is_due = called.is_multiple_of(CALLS_PER_LOOK);
                     if is_due && until.is_some_and(|until| Instant::now() >= until) {
                         break false;
@@ -278,7 +279,7 @@ impl Shard {
         is_over
     }
 
-    /// Takes the machine back.
+    /// Returns the Lua VM and records a queued script's statistics.
     fn end_script(
         &mut self,
         run: Run,
@@ -294,7 +295,7 @@ impl Shard {
     }
 }
 
-/// Programs that take long.
+/// Suspension of slow scripts.
 impl Shard {
     fn rest(
         &mut self,
@@ -330,20 +331,20 @@ impl Shard {
         }));
     }
 
-    /// Whether a program rests: nothing else may change the data, and nobody may take a snapshot.
+    /// Whether a script is suspended. Nothing else may then change the data or start a snapshot.
     #[inline]
     pub fn is_busy(&self) -> bool {
         self.resting.is_some()
     }
 
-    /// Lets the program that rests run for so long.
+    /// Runs the suspended script, if any, for one time slice.
     pub(super) fn go_on_with_program(&mut self, slice: Duration) {
         if let Some(resting) = self.resting.take() {
             self.resume(resting, Some(Instant::now() + slice));
         }
     }
 
-    /// Ends the program that rests, whatever it has done: the node is given another role.
+    /// Kills the suspended script, even if it has written. Called when the node's role changes.
     pub fn end_program(&mut self) {
         if let Some(mut resting) = self.resting.take() {
             warn!("a script is ended: the node takes another role");
@@ -399,7 +400,7 @@ impl Shard {
         self.set_now(now_ms);
         self.tell();
         let answer = std::mem::take(out);
-        // If that epoch has ended, the replicas that were required when the program started are no longer awaited.
+        // If that epoch has ended, the replicas that were required when the script started are no longer awaited.
         if let Some(epoch) = resting.ack_epoch {
             self.consistency.set_ack_epoch(epoch);
         }
@@ -409,7 +410,7 @@ impl Shard {
     }
 }
 
-/// The error of a command that was allowed when it was queued.
+/// Builds the error for a queued command that the ACL rules no longer allow.
 #[cold]
 fn no_longer_allowed(denial: Denial) -> Fault {
     let reason = match denial.reason {

@@ -1,8 +1,7 @@
-//! Requests that have been run before: those of the primary's stream, of append-only files, and of the node itself. No check
-//! is made but those that keep the data whole.
+//! Runs commands from the replication stream, the AOF or the node itself, without the admission checks for clients.
 //!
-//! Whoever has run a request first has changed its data by it: if it is refused here, both hold different data from then on.
-//! So nothing may come after it.
+//! A replayed command has already changed the data where it first ran. If it fails here, the datasets have diverged, so
+//! the caller must not apply any later command.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -14,15 +13,15 @@ use super::executor::execute;
 use crate::clients::session::Session;
 use crate::commands::{Command, table};
 
-/// A request that was carried out elsewhere and cannot be here.
+/// A command that succeeded elsewhere but fails on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Refusal {
-    /// Its name and its first argument, which most often is the key.
+    /// The command name and its first argument, which is usually the key.
     request: String,
     reason: String,
 }
 
-/// Bytes of a word that a refusal repeats.
+/// Maximum bytes of an argument to include in the error.
 const SHOWN: usize = 64;
 
 impl fmt::Display for Refusal {
@@ -46,10 +45,10 @@ impl Refusal {
 }
 
 impl Shard {
-    /// Runs a request in the database of `session`; `out` is room for its reply.
+    /// Runs a command in the database of `session`. `out` is a scratch buffer for its reply.
     ///
     /// # Errors
-    /// Why it cannot be run here though it was elsewhere.
+    /// Fails if the command is unknown or returns an error.
     pub(super) fn replay(
         &mut self,
         args: Args<'_>,
@@ -65,7 +64,7 @@ impl Shard {
             is_done = out.first() != Some(&b'-');
         }
         self.waiting = None;
-        // Neither files nor primaries change the cluster.
+        // Replayed commands never change the cluster topology.
         if !self.cluster.is_idle() {
             self.cluster.take_changes();
         }
@@ -79,10 +78,10 @@ impl Shard {
         }
     }
 
-    /// Whether the request is one that can be run here: a transaction is better refused before the first of its requests.
+    /// Validates a command without running it, so that a transaction can be rejected before any of it is applied.
     ///
     /// # Errors
-    /// Why not.
+    /// Fails if the command is unknown or has the wrong arity.
     pub(super) fn knows(&self, args: Args<'_>) -> Result<(), Refusal> {
         let known = known(args).map(drop);
         known.map_err(|fault| self.refuse_replay(args, fault.text_bytes()))
@@ -95,7 +94,7 @@ impl Shard {
     }
 }
 
-/// The command, if it is one that can be run with so many arguments.
+/// Looks up the command and checks its arity.
 fn known(args: Args<'_>) -> Result<&'static Command, Fault> {
     let command = table::entry(table::index().resolve_written(args)?);
     index::check_arity(command, args.len())?;

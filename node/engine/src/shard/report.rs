@@ -1,11 +1,10 @@
-//! What the shard tells of itself when no command asks.
+//! Collects the shard's metrics outside of a command.
 
 use super::Shard;
 use crate::report::{Detail, ShardReport, Shared, Source};
 
 impl Shard {
-    /// All that only this thread knows, if this is the first shard. What other shards count and hold is as old as their last
-    /// word, a tenth of a second.
+    /// Returns the metrics that only the first shard's thread can read. Those of secondary shards are up to 100 ms old.
     pub fn report(&mut self, detail: Detail) -> ShardReport {
         let mut source = Source {
             shared: Shared::of(&self.node, &self.params, self.cluster.cluster_view()),

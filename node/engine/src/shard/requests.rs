@@ -1,4 +1,4 @@
-//! What a shard is given to run, and how far it came.
+//! The input and the result of running a batch.
 
 use almandine_catalog::Args;
 use almandine_protocol::Batch;
@@ -8,57 +8,56 @@ use almandine_protocol::Batch;
 pub struct Requests<'a> {
     /// The read buffer.
     pub buffer: &'a [u8],
-    /// Where the requests stand in it.
+    /// The positions of the requests in the buffer.
     pub batch: &'a Batch,
 }
 
-/// How far a batch came.
+/// The result of running a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
-    /// Requests of the batch that are done.
+    /// Number of requests completed, counted from the start of the batch.
     pub done: usize,
-    /// Why it went no further.
     pub stop: Stop,
 }
 
-/// See [`Progress::stop`].
+/// Why a batch stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
     /// All requests are done.
     Finished,
-    /// The last one waits; its answer comes as a parcel.
+    /// The last request blocked. Its reply is delivered later.
     Blocked,
-    /// The next one waits for the end of CLIENT PAUSE.
+    /// The next request must be retried later, for example after CLIENT PAUSE ends.
     Paused,
-    /// The connection is to be closed once the replies are out.
+    /// The connection must be closed once the replies are sent.
     Closing,
-    /// Many replies are to be sent first.
+    /// The buffered replies must be sent before the batch continues.
     Full,
-    /// The next one is for another shard.
+    /// The next request must run on another shard.
     Elsewhere,
 }
 
 impl<'a> Requests<'a> {
-    /// Number of requests.
+    /// Returns the number of requests.
     #[inline]
     pub fn len(self) -> usize {
         self.batch.requests.len()
     }
 
-    /// Whether there is none.
+    /// Whether the batch has no requests.
     #[inline]
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// The arguments of request `i`.
+    /// Returns the arguments of request `i`.
     #[inline]
     pub fn args(self, i: usize) -> Args<'a> {
         let (buffer, spans) = self.batch.slices(self.buffer, i);
         Args::new(buffer, spans)
     }
 
-    /// Bytes of request `i` on the wire.
+    /// Returns the wire size of request `i` in bytes.
     #[inline]
     pub fn size(self, i: usize) -> usize {
         let end = |i: usize| self.batch.requests[i].end;

@@ -1,4 +1,4 @@
-//! Changes of the role that no client asks for: by a decision of the cluster, or when the time of a failover has come.
+//! Role changes that happen outside a command: those that the cluster commits, and the later steps of FAILOVER.
 
 use super::Shard;
 use crate::clients::pause::{PauseScope, Purpose};
@@ -6,7 +6,7 @@ use crate::node::role::{RoleChange, RoleMessage};
 use crate::replication::{Failover, Step};
 
 impl Shard {
-    /// Hands the place over, or gives that up, if it is time to.
+    /// Advances a pending FAILOVER: switches over once the target has caught up, or aborts on timeout.
     pub fn advance_failover(&mut self) {
         let replication = &self.node.replication;
         let Failover::Waiting(plan) = replication.failover() else {
@@ -15,7 +15,7 @@ impl Shard {
         let offset = self.node.journal.offset();
         match plan.step(&replication.replicas(), offset, self.now_ms) {
             Step::Wait => {}
-            // What they remove in the end must be in the stream.
+            // Wait for running migrations, whose final deletions must be in the stream.
             Step::HandOver(..) if !self.others.migrations.is_empty() => {}
             Step::HandOver(host, port) => self.role_change().hand_over(host, port),
             Step::GiveUp => self
@@ -24,7 +24,7 @@ impl Shard {
         }
     }
 
-    /// The replica that was asked to lead does so, or refuses.
+    /// Completes FAILOVER if the target accepted the promotion, and aborts it otherwise.
     pub fn end_failover(&mut self, leads: bool) {
         match leads {
             true => drop(self.role_change().clear_failover()),
@@ -47,7 +47,8 @@ impl Shard {
         self.role_change().apply(message);
     }
 
-    /// Clients begin no write until then. False: keys are on their way to another server still, which will remove them.
+    /// Pauses client writes until `until_ms`. Returns false if a suspended script or a running MIGRATE can still change
+    /// the data.
     pub fn pause_writes(&mut self, until_ms: i64) -> bool {
         if self.is_busy() {
             return false;

@@ -69,13 +69,14 @@ impl Shard {
         }
     }
 
-    /// Blocked, subscribed and caching clients send no request, so no error would tell them that writes go elsewhere.
+    /// Notifies or disconnects blocked, subscribed and caching clients. They send no requests, so no error would reveal
+    /// the failover to them.
     fn release_passive_clients(&mut self) {
         let others = &mut self.others;
         others
             .tracking
             .flushed(&self.node.clients, &mut others.outgoing);
-        // A cluster has already answered blocked clients with CLUSTERDOWN.
+        // In a cluster, blocked clients have already received CLUSTERDOWN.
         if !self.cluster.shows_slots() {
             self.role_change().release_blocked();
             let clients = self.node.clients.all();

@@ -1,5 +1,5 @@
-//! Which requests this node serves, by the slots of their keys; and what must go when slots go: keys, clients that wait for
-//! them, listeners of their channels.
+//! Routes requests by the slots of their keys, and cleans up after lost slots: their keys, blocked clients and shard
+//! channel subscriptions.
 
 #[cfg(test)]
 mod tests;
@@ -22,16 +22,16 @@ use crate::cluster::ClusterView;
 use crate::cluster::errors::redirected;
 use crate::commands::{Command, table};
 
-/// Keys that are removed with one DEL.
+/// Maximum number of keys in one DEL.
 const KEYS_PER_DEL: usize = 64;
-/// How long writers wait to learn who leads a replication group.
+/// How long writes are paused while the primary of a replication group is undetermined.
 const HOLD_MS: i64 = 1000;
 
-/// The slots of the keys of a request, as far as it matters which they are.
+/// Up to two distinct slots of a request, which is enough to detect CROSSSLOT.
 #[derive(Debug, Default)]
 struct Slots {
     first: Option<Slot>,
-    /// One that is not the first.
+    /// Any slot that differs from `first`.
     other: Option<Slot>,
 }
 
@@ -63,12 +63,12 @@ impl Slots {
     }
 }
 
-/// Commands that name shard channels.
+/// Whether the command takes shard channels.
 fn is_shard_pubsub(command: &Command) -> bool {
     command.flags.contains(Flags::PUBSUB) && !command.keys.is_empty()
 }
 
-/// Shows the keys of a request, or its shard channels.
+/// Visits the keys or shard channels of a request.
 fn each_name<'a>(command: &Command, args: Args<'a>, mut visit: impl FnMut(&'a [u8])) {
     if is_shard_pubsub(command) {
         let end = match command.channels {
@@ -78,7 +78,7 @@ fn each_name<'a>(command: &Command, args: Args<'a>, mut visit: impl FnMut(&'a [u
         (1..end).for_each(|at| visit(args.at(at)));
         return;
     }
-    // A request whose keys cannot be told is refused by its handler.
+    // If the keys cannot be extracted, the handler rejects the request.
     let _ = keys::each(command, args, |key| {
         if let Some(key) = args.get(key.at) {
             visit(key);
@@ -86,7 +86,7 @@ fn each_name<'a>(command: &Command, args: Args<'a>, mut visit: impl FnMut(&'a [u
     });
 }
 
-/// Which keys of a request, or of all that is queued, are here.
+/// Determines which keys of a request or a queued transaction exist locally.
 fn presence(
     dbs: &mut Databases,
     command: &Command,
@@ -108,7 +108,7 @@ fn presence(
     Presence::of(names.into_iter().zip(here))
 }
 
-/// The slot of the first key of a request that stays where it is until the request has run: it is made once.
+/// Returns the slot of a request's first key and caches its hash. `key` must not move until the request has run.
 #[inline]
 fn slot_of_first(dbs: &mut Databases, key: &[u8]) -> Slot {
     let hash = dbs[0].hash_of(key);
@@ -124,7 +124,7 @@ fn slot_by_hash(dbs: &Databases, key: &[u8], hash: u64) -> Slot {
 }
 
 impl Shard {
-    /// Whether a request is served here, which needs to be asked of a node in a cluster only.
+    /// Checks that this node serves the request's slots. Always succeeds outside cluster mode.
     #[inline]
     pub(super) fn admit_slots(
         &mut self,
@@ -148,7 +148,7 @@ impl Shard {
         self.route(command, args, session)
     }
 
-    /// Sends a request elsewhere that this node does not serve. EXEC is judged by all that is queued.
+    /// Returns a redirect if this node does not serve the request. EXEC is routed by the keys of all queued commands.
     #[inline(never)]
     fn route(
         &mut self,
@@ -209,7 +209,7 @@ impl Shard {
         }
     }
 
-    /// Whether the node may act as the primary that it is, for the batch that begins, and has replicas enough.
+    /// Determines at the start of a batch whether the node holds the lease and has enough in-sync replicas.
     #[inline]
     pub(super) fn look_at_lease(&mut self, now: Instant) {
         let (Some(cluster), Some(cluster_view)) = (&self.node.cluster, self.cluster.cluster_view())
@@ -222,7 +222,8 @@ impl Shard {
         let is_short = cluster_view
             .in_sync_count
             .is_some_and(|count| count < least);
-        // Where clients see no slots nothing else sends them away from a node that has just started, and is to follow another one.
+        // A group has no slot redirects, so only this keeps writes from a restarted node that is about to become a
+        // replica.
         let has_no_role = !may_lead && !self.role.is_replica();
         let bars_writes = has_no_role && !self.cluster.shows_slots() && !cluster_view.leads_copy();
         if bars_writes != self.cluster.bars_writes {
@@ -234,8 +235,8 @@ impl Shard {
         self.role.restrict(is_short, bars_writes);
     }
 
-    /// The primary of a replication group may take no writes any more, or may again. Most often that lasts a moment, until it leads
-    /// again or another one does: clients had better wait for that.
+    /// Pauses writes when a group's primary stops accepting them, and resumes them afterwards. The gap until it regains
+    /// the lease or is replaced is usually short, so waiting is better than an error.
     #[cold]
     fn hold_writers(&self, bars_writes: bool) {
         let pause = &self.node.pause;
@@ -253,8 +254,8 @@ impl Shard {
         }
     }
 
-    /// The node is named as the primary and may act in a moment, or will know in a moment who does in its place: whoever has come to it
-    /// waits for that instead of hearing an error.
+    /// Whether the request should wait instead of failing with `error`, because the node is about to act as primary or
+    /// to learn which node does.
     #[cold]
     pub(super) fn will_lead_soon(&self, fault: &Fault) -> bool {
         let may_change = match self.cluster.shows_slots() {
@@ -266,14 +267,15 @@ impl Shard {
         may_change && (is_on(Purpose::Accession) || is_on(Purpose::Startup))
     }
 
-    /// The cluster is another one: clients must not wait here for what will happen elsewhere, nor listen.
+    /// Applies a new cluster view: deletes the keys of lost slots, redirects their blocked clients and closes their
+    /// shard channels.
     #[cold]
     pub(super) fn look_at_cluster_view(&mut self) {
         let before = self
             .cluster
             .look(self.node.cluster.as_ref(), self.node.mode().shows_slots());
         if !self.partition.is_first() || !self.cluster.shows_slots() {
-            // The first shard gathers for what follows from it; without slots nothing does.
+            // Only the first shard cleans up, after reclaiming all slots. A group has nothing to clean up.
             return;
         }
         if let (Some(before), Some(now)) = (before, &self.cluster.slots)
@@ -282,7 +284,7 @@ impl Shard {
             let mut lost = std::mem::take(&mut self.cluster.lost);
             lost.unite(before.routing.mine());
             lost.subtract(now.routing.mine());
-            // Of a slot that is nobody's, who has its keys may be the last who does.
+            // Keep the keys of an unassigned slot: this node may have the only copy.
             let is_owned = |slot: &Slot| now.routing.owner(*slot).is_some();
             self.cluster.lost = lost.iter().filter(is_owned).collect();
         }
@@ -291,7 +293,7 @@ impl Shard {
         self.close_channels();
     }
 
-    /// A client of another node has published this.
+    /// Delivers a message that was published on another node to local subscribers.
     pub fn tell_listeners(&mut self, publish: &Publish) {
         let kind = match publish.is_shard {
             true => Kind::Shard,
@@ -301,8 +303,8 @@ impl Shard {
             .publish(kind, &publish.channel, &publish.message);
     }
 
-    /// Removes the keys of slots that were this node's and are another shard's by now: there they live on. Keys of slots that
-    /// it never led stay, as in Redis: a tool that mends a cluster looks for them.
+    /// Deletes the keys of slots that have moved to another shard. As in Redis, keys of slots that this node never
+    /// owned are kept for cluster repair tools.
     pub fn sweep(&mut self) {
         if !self.is_serving() {
             return;
@@ -312,7 +314,7 @@ impl Shard {
             return;
         };
         if self.role.is_replica() || !cluster_view.topology.leads(cluster_view.myself) {
-            // What a replica has follows from its primary.
+            // A replica receives the deletions from its primary.
             return;
         }
         for slot in lost.iter() {
@@ -334,12 +336,12 @@ impl Shard {
                 .chain(keys.iter().map(Vec::as_slice))
                 .collect();
             let request = OwnedRequest::new(words.into_iter());
-            // DEL refuses nothing.
+            // DEL cannot fail.
             let _ = self.replay(request.args(), &mut session, &mut Vec::new());
         }
     }
 
-    /// Clients that wait for keys are told where those are now.
+    /// Redirects clients that are blocked on keys this node no longer serves.
     fn redirect_blocked(&mut self) {
         let Some(cluster_view) = self.cluster.slots.clone() else {
             return;
@@ -353,7 +355,7 @@ impl Shard {
             };
             let call = view::Call {
                 is_write: table::entry(waiter.waiting.id).flags.contains(Flags::WRITE),
-                // It has come in before: an open slot may still get the key.
+                // The client was already admitted, and an importing slot may still receive the key.
                 is_asking: true,
                 is_readonly: waiter.session.is_readonly,
                 ..view::Call::default()
@@ -371,7 +373,7 @@ impl Shard {
         }
     }
 
-    /// Listeners of channels whose slots are gone are told that they listen no more.
+    /// Unsubscribes clients from the shard channels of lost slots.
     fn close_channels(&mut self) {
         let Some(cluster_view) = &self.cluster.slots else {
             return;
@@ -389,14 +391,14 @@ impl Shard {
         }
     }
 
-    /// The session of a subscriber learns which of its subscriptions the cluster has ended.
+    /// Updates the session's subscription count, which a slot move may have reduced.
     pub(super) fn look_at_subscriptions(&self, session: &mut Session) {
         let counts = self.others.pubsub.borrow().counts(session.id());
         session.subscriptions = counts.iter().sum();
     }
 }
 
-/// Whether listeners of a slot's channels are at the right place: with any member of its shard.
+/// Whether this node serves a slot's shard channels. Every member of the owning shard does.
 fn has_channel(cluster_view: &ClusterView, slot: Slot) -> bool {
     let own = cluster_view.topology.member(cluster_view.myself);
     let own = own.map(|member| member.shard);
@@ -404,7 +406,7 @@ fn has_channel(cluster_view: &ClusterView, slot: Slot) -> bool {
     (owner.is_some() && owner == own) || cluster_view.routing.is_open(slot)
 }
 
-/// ASKING holds for one command, and through a transaction that it precedes.
+/// Clears ASKING, which lasts for one command or for the transaction that follows it.
 fn forget_asking(command: &Command, session: &mut Session) {
     let begins =
         session.transaction.is_none() && command.traits.contains(Traits::BEGINS_TRANSACTION);

@@ -1,10 +1,10 @@
-//! Which slots of the node a shard has, and what it may run with them alone.
+//! Distributes a node's slots over several shards, and determines which shard can run a request.
 //!
-//! Where a node has several shards the first one has all slots, and all of the node's state that is one: who watches, blocks,
-//! tracks, listens, which snapshot is taken, whom the node follows. While there is nothing of the kind, the slots are spread:
-//! every shard runs the requests for keys of its own slots. Whatever needs more than keys of one slot and the session of a
-//! client that is in the middle of nothing is run by the first shard, which gathers all slots before. So nothing has to be
-//! merged, and nothing is seen that is not of one moment.
+//! The first shard starts with all slots and owns the node-wide state: watches, blocked clients, tracking,
+//! subscriptions, the snapshot and the replication role. While none of that needs the entire keyspace, the slots are
+//! distributed and each shard runs the requests for its own range. A request that needs more than the keys of one slot
+//! and a plain session runs on the first shard, which reclaims all slots beforehand. Results therefore never need
+//! merging, and every command sees a consistent keyspace.
 
 use std::ops::Range;
 
@@ -51,29 +51,28 @@ impl Partition {
     }
 }
 
-/// Which slots a shard has.
+/// The slots that a shard currently holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Share {
-    /// All of the node.
     All,
-    /// These; other shards have the others.
+    /// One range; other shards hold the rest.
     Some(Range<u16>),
-    /// None: the first shard has all.
+    /// No slots; the first shard holds them all.
     None,
 }
 
-/// What a request needs.
+/// The state that a request needs, which determines the shard that runs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// Keys of this slot, and nothing else that is not with the client.
+    /// Only the keys of this slot and the client's session.
     Slot(Slot),
-    /// No key, but what is with the first shard.
+    /// No keys, only the node-wide state of the first shard.
     First,
-    /// All slots in one place.
+    /// All slots, on the first shard.
     Gathered,
 }
 
-/// What a request needs. A command that is refused because of how it is written needs nothing.
+/// Returns the scope of a request. Unknown commands and arity errors need no slots.
 pub fn place(args: Args<'_>, session: &Session) -> Place {
     let Ok((_, command)) = table::resolve_entry(args) else {
         return Place::First;
@@ -93,7 +92,7 @@ pub fn place(args: Args<'_>, session: &Session) -> Place {
     }
 }
 
-/// Whether the handler looks at nothing but keys, and nobody waits in it.
+/// Whether the handler accesses only its keys and never blocks.
 fn needs_only_keys(command: &Command) -> bool {
     const OTHERS: Flags = Flags::BLOCKING.union(Flags::PUBSUB).union(Flags::ADMIN);
     matches!(command.run, Run::Shard(_))
@@ -112,7 +111,7 @@ fn is_in_the_middle_of_nothing(session: &Session) -> bool {
         && session.db == 0
 }
 
-/// The slot of all keys; none if they are of several.
+/// Returns the slot that all keys of the request share, if any.
 fn the_slot(command: &Command, args: Args<'_>) -> Option<Slot> {
     let (mut slot, mut is_one) = (None, true);
     keys::each(command, args, |key| {
@@ -125,7 +124,7 @@ fn the_slot(command: &Command, args: Args<'_>) -> Option<Slot> {
 }
 
 impl Shard {
-    /// The same shard, which is one of several and not the first: it has no slot yet.
+    /// Turns this shard into a secondary shard, which starts without slots.
     #[must_use]
     pub fn beside_the_first(self) -> Self {
         let partition = Partition {
@@ -136,32 +135,32 @@ impl Shard {
         Shard { partition, ..self }
     }
 
-    /// Whether this is the first shard, and others have slots.
+    /// Whether this is the first shard and secondary shards hold some of the slots.
     #[inline]
     pub fn is_spread(&self) -> bool {
         self.partition.is_first && self.partition.share != Share::All
     }
 
-    /// Whether it has slots, but not all.
+    /// Whether this shard holds some but not all slots.
     #[inline]
     pub fn has_stretch(&self) -> bool {
         matches!(self.partition.share, Share::Some(_))
     }
 
-    /// Whether what happens next must see all slots: what the node may do, or what the cluster is, has changed.
+    /// Whether all slots must be reclaimed because the parameters or the cluster view have changed.
     #[inline]
     pub fn must_gather(&self) -> bool {
         self.cluster.is_outdated(self.node.cluster.as_ref())
             || self.node.params_changed(&self.params)
     }
 
-    /// Whether a shard without all slots may not run a request.
+    /// Whether this shard, which does not hold all slots, is unable to run the request.
     #[inline(never)]
     pub(super) fn stops_before(&self, args: Args<'_>, session: &Session) -> bool {
         let Share::Some(slots) = &self.partition.share else {
             return true;
         };
-        // What is evicted is chosen among all keys.
+        // Eviction must choose among all keys.
         if self.excess() > 0 {
             return true;
         }
@@ -172,7 +171,7 @@ impl Shard {
         }
     }
 
-    /// Where to cut the slots so that all shards have some; none if they must stay together.
+    /// Splits the slots into one range per shard, or returns `None` if they cannot be distributed now.
     pub fn divide(&self) -> Option<SlotRanges> {
         let (shards, replication) = (self.node.spread.shards(), &self.node.replication);
         let leads = self
@@ -203,17 +202,17 @@ impl Shard {
         }
     }
 
-    /// Gives the keys of these slots away.
+    /// Removes the keys of `slots` for transfer to a secondary shard.
     pub fn give(&mut self, slots: Range<u16>) -> Option<KeyTransfer> {
         self.dbs.take_portion(slots)
     }
 
-    /// From now on it has these slots only.
+    /// Restricts this shard to `slots`.
     pub fn keep(&mut self, slots: Range<u16>) {
         self.partition.share = Share::Some(slots);
     }
 
-    /// Takes the keys of these slots from the first shard.
+    /// Installs a slot range and its keys, received from the first shard.
     pub fn take_stretch(&mut self, portion: KeyTransfer, slots: Range<u16>) {
         self.dbs.put_portion(portion);
         self.partition.share = Share::Some(slots);
@@ -221,7 +220,7 @@ impl Shard {
         self.stats.join_measurement(measured, &self.params);
     }
 
-    /// Gives the first shard back what it has.
+    /// Gives up this shard's range and returns its keys for transfer to the first shard.
     pub fn give_back(&mut self) -> Option<KeyTransfer> {
         match std::mem::replace(&mut self.partition.share, Share::None) {
             Share::Some(slots) => self.dbs.take_portion(slots),
@@ -229,17 +228,17 @@ impl Shard {
         }
     }
 
-    /// Takes back what another shard had.
+    /// Reinstalls the keys that a secondary shard has released.
     pub fn take_back(&mut self, portion: KeyTransfer) {
         self.dbs.put_portion(portion);
     }
 
-    /// All slots are here again.
+    /// Records that this shard holds all slots again.
     pub fn keep_all(&mut self) {
         self.partition.share = Share::All;
     }
 
-    /// What a shard beside the first does by itself; false if it has no key any more.
+    /// Runs the periodic work of a secondary shard. Returns false if its range has no keys left.
     pub fn tick_beside(&mut self) -> bool {
         if !self.has_stretch() {
             return true;
@@ -250,7 +249,7 @@ impl Shard {
         self.dbs.iter().any(|db| !db.is_empty())
     }
 
-    /// What it has counted since the last call; none if nothing. Says by the way what it holds.
+    /// Takes the statistics accumulated since the last call, if any. Also publishes the size of this shard's keyspace.
     pub fn take_tally(&mut self) -> Option<Tally> {
         let held = self.dbs.iter().map(Holding::of);
         let held = held.fold(Holding::default(), |sum, held| sum + held);
@@ -263,7 +262,7 @@ impl Shard {
         (!tally.is_empty()).then_some(tally)
     }
 
-    /// Takes over what the other shards have counted.
+    /// Merges the statistics that secondary shards have reported.
     pub fn absorb_tallies(&mut self) {
         for tally in self.node.spread.take_tallies() {
             self.changes.total += tally.changes();

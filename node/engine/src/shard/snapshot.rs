@@ -1,8 +1,8 @@
-//! A snapshot of the shard, taken in slices between batches while it goes on being changed.
+//! Takes a point-in-time snapshot in time slices between batches, while writes continue.
 //!
-//! The databases are walked one after the other; what a write saves in a database that is not the one being walked comes
-//! between, behind a selection of its database. A long value is written in parts, and nothing but its next part follows one.
-//! Databases that are emptied or exchanged meanwhile are in the snapshot as they were when it began.
+//! The databases are walked in order. Entries that a write forces out of another database are interleaved, after a
+//! database selector. A large value is written in parts with nothing in between. Databases that are flushed or swapped
+//! meanwhile appear as they were when the snapshot started.
 
 mod output;
 
@@ -19,21 +19,22 @@ use super::Shard;
 use super::eviction::room_for_snapshot;
 use crate::process::memory;
 
-/// What is done between two looks at the clock, bytes looked at.
+/// Bytes visited between clock reads.
 const STEP: usize = 4 << 10;
-/// Bytes that are handed out together.
+/// Output is returned in parts of at least this size.
 const PART: usize = 64 << 10;
-/// Bytes of a database that wait to be taken at which whoever would change an unsaved key waits.
+/// Once a database has this much output buffered, writes to its unsaved keys wait.
 const WAITING_MAX: usize = 16 << 20;
 
 /// What a snapshot is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// A file of its own.
+    /// A standalone RDB file.
     File,
-    /// The base of the append-only file; the journal is cut where it begins.
+    /// The base file of the AOF, which is rotated when the snapshot starts.
     Base(BaseForm),
-    /// A replica that reads the files of this family: from the first byte on, the journal keeps the stream for the reader with this number.
+    /// A full resync of a replica that reads this RDB family. The journal retains the subsequent stream for the given
+    /// reader ID.
     Replica(Family, u64),
 }
 
@@ -41,36 +42,36 @@ pub enum Purpose {
 #[derive(Debug)]
 pub struct Snapshot {
     file: Output,
-    /// The database whose long value the file ends within.
+    /// The database whose large value is partly written.
     inside: Option<usize>,
-    /// Keys that were made and whose waiters would change a key that is not saved yet.
+    /// Ready keys whose blocked clients would modify a key that is not saved yet.
     postponed: Vec<(usize, Vec<u8>)>,
     is_discarded: bool,
 }
 
-/// What a slice has brought.
+/// The output of one time slice.
 #[derive(Debug)]
 pub enum Slice {
-    /// A part of the file; empty while there is too little.
+    /// The next part of the file; empty until enough has accumulated.
     Part(Vec<u8>),
-    /// Its end.
+    /// The final part.
     Last(Vec<u8>),
-    /// Nobody wants it any more, and no trace of it is left.
+    /// The snapshot was cancelled and its cleanup is complete.
     Discarded,
 }
 
 impl Shard {
-    /// Whatever is written from now on belongs to a new increment of the append-only file.
+    /// Directs subsequent writes to a new incremental AOF file.
     pub fn cut_log(&mut self) {
         self.node.journal.cut(self.stream_db());
         self.node.call_writer();
     }
 
-    /// The keys that exist now are the snapshot. Returns the offset of the journal to which they belong: whoever reads on from
-    /// there hears of the database first, from the increment or from the effects.
+    /// Starts a snapshot of the current keys and returns its journal offset. The AOF or stream that continues from
+    /// there starts with a SELECT.
     ///
     /// # Panics
-    /// If one is under way.
+    /// If a snapshot is already in progress.
     pub fn begin_snapshot(&mut self, purpose: Purpose, now_ms: i64) -> u64 {
         assert!(self.snapshot.is_none(), "one snapshot at a time");
         let offset = match purpose {
@@ -113,7 +114,7 @@ impl Shard {
         offset
     }
 
-    /// Everything before the keys, as Redis says it of its files.
+    /// Writes the auxiliary fields, functions and database sizes that precede the keys, as Redis does.
     fn begin_file(&self, file: &mut Assembly, purpose: Purpose, offset: u64, now_ms: i64) {
         file.aux("redis-ver", REDIS_VERSION);
         file.aux("redis-bits", &usize::BITS.to_string());
@@ -139,22 +140,22 @@ impl Shard {
         }
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys in all databases.
     pub fn key_count(&self) -> u64 {
         self.dbs.iter().map(|db| db.len() as u64).sum()
     }
 
-    /// How many keys were changed since the start.
+    /// Returns the number of key changes since startup.
     pub fn change_count(&self) -> u64 {
         self.changes.total
     }
 
-    /// How many batches of requests were run since the start.
+    /// Returns the number of batches run since startup.
     pub fn batch_count(&self) -> u64 {
         self.stats.meter.batches.count
     }
 
-    /// Whether somebody waits for the snapshot to come further.
+    /// Whether a write is waiting for the snapshot to advance.
     pub fn snapshot_is_awaited(&self) -> bool {
         self.dbs.iter().any(|db| db.walk_is_urgent())
     }
@@ -170,7 +171,7 @@ impl Shard {
         self.snapshot.is_some()
     }
 
-    /// Goes on for about as long as `budget`, or until a part is full; none if no snapshot is being taken.
+    /// Advances the snapshot for about `budget`, or until a part is full. Returns `None` if no snapshot is in progress.
     pub fn walk_snapshot(&mut self, budget: Duration) -> Option<Slice> {
         let (began, mut snapshot) = (Instant::now(), self.snapshot.take()?);
         let is_over = loop {
@@ -196,7 +197,7 @@ impl Shard {
 
     fn end_snapshot(&mut self, snapshot: Snapshot) -> Slice {
         for db in self.dbs.iter_mut() {
-            // What was emptied meanwhile was counted when it was.
+            // Keys flushed during the snapshot were already counted at the flush.
             self.node.lazyfree.discard(db.end_walk(), 0);
         }
         self.serve(snapshot.postponed);
@@ -206,7 +207,7 @@ impl Shard {
         }
     }
 
-    /// Nobody wants the snapshot any more: it is still walked to its end, where [`Slice::Discarded`] comes.
+    /// Cancels the snapshot. It must still be walked until [`Slice::Discarded`] is returned.
     pub fn discard_snapshot(&mut self) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.is_discarded = true;
@@ -214,7 +215,7 @@ impl Shard {
         }
     }
 
-    /// The waiters for a key are served once the snapshot lets them change what they would change.
+    /// Defers serving the clients blocked on `key` until the snapshot allows their writes.
     pub(super) fn postpone(&mut self, db: usize, key: &[u8]) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.postponed.push((db, key.to_vec()));
@@ -223,7 +224,7 @@ impl Shard {
 }
 
 impl Snapshot {
-    /// A little more; false once everything is there.
+    /// Advances by one step. Returns false once everything is saved.
     fn step(&mut self, dbs: &mut Databases) -> bool {
         let Some(index) = self.choose(dbs) else {
             return false;
@@ -238,7 +239,8 @@ impl Snapshot {
         true
     }
 
-    /// Whose turn it is: nothing but its rest may follow half a value; then those for whom somebody waits; then in order.
+    /// Picks the next database: the one with a partly written value, then one that delays a write, then the first
+    /// unfinished one.
     fn choose(&self, dbs: &Databases) -> Option<usize> {
         let all = || dbs.iter().enumerate();
         let is_inside = self

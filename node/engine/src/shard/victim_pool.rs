@@ -66,7 +66,7 @@ impl VictimPool {
         let policy = params.maxmemory_policy;
         while self.fill_pool(dbs, rng, params) {
             while let Some(Victim { db, key, .. }) = self.pool.pop() {
-                // It may have lost its time to live since, or have been blessed.
+                // Since it was sampled, the key may have lost its TTL or been protected by BLESS.
                 let keys = &mut dbs[db];
                 let may_go = !policy.only_volatile() || keys.expire_at(&key) != Some(None);
                 if may_go && keys.is_kept(&key) != Some(true) {
@@ -78,7 +78,7 @@ impl VictimPool {
         None
     }
 
-    /// False if there is no key to be evicted.
+    /// Samples candidates into the pool. Returns false if there are none.
     fn fill_pool(&mut self, dbs: &Databases, rng: &mut Rng, params: &Params) -> bool {
         let policy = params.maxmemory_policy;
         let (only_timed, mut has_any) = (policy.only_volatile(), false);
@@ -109,7 +109,7 @@ impl VictimPool {
         has_any
     }
 
-    /// Keeps the candidate in mind if it is better than another that is.
+    /// Adds the candidate if the pool is not full or holds a worse one.
     fn consider(&mut self, db: usize, candidate: &Candidate<'_>, idleness: u64) {
         let pool = &mut self.pool;
         let is_full = pool.len() >= POOL;

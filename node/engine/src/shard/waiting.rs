@@ -1,4 +1,4 @@
-//! Serving the clients that wait in a blocking command.
+//! Blocks clients, and serves them when their keys are ready or their timeout expires.
 
 use almandine_catalog::Fault;
 use almandine_protocol::Reply;
@@ -33,13 +33,15 @@ impl Shard {
         self.count_awaiting();
     }
 
-    /// Links tell of acknowledgements while somebody waits for them.
+    /// Publishes the number of clients waiting for acknowledgements. Replica links report acknowledgements only while
+    /// there are any.
     fn count_awaiting(&self) {
         let count = self.others.blocked.acknowledgement_count();
         self.node.replication.set_waiting(count);
     }
 
-    /// What was not journalled yet when clients began to wait for it ends at `offset`, or was nothing.
+    /// Sets the target offset for clients that started waiting for acknowledgements before their writes were
+    /// journalled.
     pub(super) fn set_awaited_offset(&mut self, offset: u64) {
         for client in self.others.blocked.who_wait_for_acknowledgements() {
             if let Some(waiter) = self.others.blocked.get_mut(client)
@@ -50,7 +52,7 @@ impl Shard {
         }
     }
 
-    /// Answers those who have waited for acknowledgements that are here now.
+    /// Replies to the clients whose acknowledgements have arrived.
     pub fn serve_acknowledged(&mut self) {
         for client in self.others.blocked.who_wait_for_acknowledgements() {
             let wait = self
@@ -65,7 +67,7 @@ impl Shard {
         }
     }
 
-    /// A command of a batch may have made keys for which others wait: it is not charged with their time.
+    /// Serves clients blocked on keys that the last command made ready, without charging that time to the command.
     pub(super) fn serve_after(&mut self, requests: Requests<'_>, session: &Session) {
         let ready = self.ready_keys();
         if !ready.is_empty() {
@@ -74,7 +76,7 @@ impl Shard {
         }
     }
 
-    /// Gives keys that were made to those who wait for them, first come, first served. Serving one may make another key.
+    /// Serves the clients blocked on the `ready` keys in FIFO order. Serving one client may make further keys ready.
     pub(super) fn serve(&mut self, mut ready: Vec<(usize, Vec<u8>)>) {
         while !ready.is_empty() {
             for (db, key) in ready {
@@ -94,7 +96,7 @@ impl Shard {
         }
     }
 
-    /// As [`Shard::serve_after`], where no command of a client has made them.
+    /// Like [`Shard::serve_blocked_after_command`], for keys that became ready outside a client's batch.
     pub(super) fn serve_ready(&mut self) {
         if !self.others.blocked.is_empty() {
             let ready = self.ready_keys();
@@ -110,7 +112,7 @@ impl Shard {
             .collect()
     }
 
-    /// Whether the command of a blocked client would change what is being saved: the destination of BLMOVE.
+    /// Whether a blocked client's command would modify a key that is being saved, such as the destination of BLMOVE.
     fn must_postpone(&mut self, client: u64) -> bool {
         if !self.is_saving() {
             return false;
@@ -123,7 +125,7 @@ impl Shard {
         self.must_wait(table::entry(id), request.args(), &session)
     }
 
-    /// Runs the command of a blocked client again if it waits for a value of `kind`; none = the key has gone.
+    /// Retries a blocked client's command if it waits for a value of `kind`. `None` means that the key was deleted.
     fn serve_one(&mut self, client: u64, kind: Option<Kind>) {
         let waiter = self.others.blocked.get(client);
         if waiter.is_some_and(|waiter| waiter.waiting.wait.wants(kind)) {
@@ -173,7 +175,7 @@ impl Shard {
         self.release_as(client, answer, Some(refusal.code()));
     }
 
-    /// A client has waited long enough, or has what it waited for.
+    /// Unblocks a client with a null reply, or with the current counts if it waits for acknowledgements.
     pub(super) fn time_out(&mut self, client: u64) {
         let mut answer = Vec::new();
         if let Some(waiter) = self.others.blocked.get(client) {
@@ -192,8 +194,7 @@ impl Shard {
         self.release(client, answer);
     }
 
-    /// What this client has flushed is free. Its answer waits for the journal, which had the flush long ago, as that of any
-    /// write does.
+    /// Replies to a client whose flushed keys have been freed. Like the reply to any write, it waits for the journal.
     pub fn end_flush(&mut self, client: u64) {
         if self.node.journal.is_on() {
             self.writer.await_offset(self.node.journal.offset());
@@ -201,12 +202,12 @@ impl Shard {
         self.release(client, b"+OK\r\n".to_vec());
     }
 
-    /// A blocked client gets its answer.
+    /// Unblocks a client with the encoded reply `out`.
     pub fn release(&mut self, client: u64, answer: Vec<u8>) {
         self.release_as(client, answer, None);
     }
 
-    /// The same; `failed` = the code word if the answer is an error that is to be counted.
+    /// Like [`Shard::unblock`]. If `error_code` is set, the command is counted as failed.
     pub(super) fn release_as(&mut self, client: u64, mut answer: Vec<u8>, failed: Option<&str>) {
         let Some(waiter) = self.others.blocked.remove(client) else {
             return;

@@ -1,4 +1,4 @@
-//! What a replica does with the stream and with copies.
+//! Tests of the replication stream and full resyncs on a replica.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -37,7 +37,7 @@ impl Stage {
         (buffer, batch)
     }
 
-    /// Follows lines that end with `;`.
+    /// Applies inline commands, each terminated by `;`, as the replication stream.
     fn follow(&mut self, text: &str) -> Result<Followed, Obstacle> {
         let (buffer, batch) = Stage::parse(text);
         let requests = Requests {
@@ -49,7 +49,7 @@ impl Stage {
         followed
     }
 
-    /// What a client is answered.
+    /// Runs a client command and returns its reply.
     fn ask(&mut self, line: &str) -> String {
         let (buffer, batch) = Stage::parse(&format!("{line};"));
         let requests = Requests {
@@ -113,7 +113,7 @@ fn fields_whose_time_is_up_are_hidden_until_the_primary_takes_them_out() {
     assert_eq!(stage.ask("hmget h f i"), "*2\r\n$-1\r\n$1\r\n3\r\n");
     stage.shard.tick();
     assert_eq!(stage.ask("hlen h"), ":3\r\n");
-    // For the primary the field was still there.
+    // The field had not expired on the primary yet.
     let later = "hincrby h f 5;hpexpireat h 9000000000000 xx fields 1 f;hdel h g;";
     stage.follow(later).expect("sound");
     assert_eq!(stage.ask("hgetall h").matches("$1\r\n6\r\n").count(), 1);
@@ -131,7 +131,7 @@ fn a_transaction_that_was_cut_off_is_forgotten() {
     assert!(!stage.shard.dbs[0].contains(b"a"));
 }
 
-/// It would not hold what the primary holds any more.
+/// Continuing would make the replica diverge from its primary.
 #[test]
 fn what_only_the_primary_could_do_stops_the_stream_before_it() {
     for (request, what) in [
@@ -246,7 +246,7 @@ fn a_copy_takes_the_place_of_everything() {
     assert_eq!(stage.journal(), "append new x;");
 }
 
-/// Replicas and files keep what they have until there is something else.
+/// Sub-replicas and files keep the old data until the node is promoted or resynced.
 #[test]
 fn a_copy_that_will_not_come_any_more_leaves_a_node_that_says_so_when_it_leads() {
     let mut stage = Stage::new();

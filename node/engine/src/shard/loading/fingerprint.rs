@@ -1,4 +1,5 @@
-//! A replication ID for data files that name none, so that nodes restored from the same backup recognise each other.
+//! Derives a replication ID for data files that record none, so that nodes restored from the same backup recognise each
+//! other.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -10,7 +11,8 @@ use xxhash_rust::xxh3::Xxh3;
 use super::LoadError;
 use crate::journal::Id;
 
-/// Bytes that are hashed at each end of a file. An RDB file begins with its creation time and ends with a checksum of its contents.
+/// Bytes hashed at each end of a file. An RDB file starts with its creation time and ends with a checksum of its
+/// contents.
 const SAMPLE: u64 = 64 << 10;
 
 /// Derives an ID from the length, the beginning and the end of each file.

@@ -1,4 +1,4 @@
-//! Reading a snapshot: a file of its own, or the beginning of the append-only file.
+//! Loads RDB data, from a standalone file or from the start of the AOF.
 
 use std::fs::File;
 use std::io::{BufReader, Cursor, Read};
@@ -13,25 +13,25 @@ use crate::journal::import::RdbImport;
 use crate::scripting::functions::Policy;
 use crate::shard::Shard;
 
-/// See the module.
+/// An RDB file that a background thread is decoding.
 #[derive(Debug)]
 pub(super) struct SnapshotFile {
     decoded: Receiver<Decoded<BufReader<File>>>,
     taking: Box<RdbImport>,
-    /// Bytes of the file whose keys are inserted.
+    /// The file offset up to which keys have been inserted.
     pub(super) position: u64,
 }
 
 impl Loader {
-    /// Reads the first line of a snapshot.
+    /// Reads the RDB header and starts the decoding thread.
     pub(super) fn open_snapshot(
         &mut self,
         path: &Path,
         file: BufReader<File>,
     ) -> Result<SnapshotFile, LoadError> {
         let reader = Reader::new(file, &self.limits, &mut self.rng, self.trust);
-        // The requests behind a base may still be about a key whose time is up. Members that restore one backup must
-        // all load the same keys.
+        // Commands after an AOF base may refer to expired keys. Members that restore the same backup must all load the
+        // same keys.
         let is_alone = self.manifest.is_none() && self.fingerprint.is_none();
         let reader = reader.map_err(|error| LoadError::Snapshot(path.to_owned(), error))?;
         let failed = |error| LoadError::File(path.to_owned(), BadFile::Io(error));
@@ -46,7 +46,7 @@ impl Loader {
         })
     }
 
-    /// The next batch of a snapshot; behind its end requests may follow.
+    /// Loads the next batch of keys. At the end of the RDB data in an AOF, switches to the commands that follow.
     pub(super) fn read_entry(
         &mut self,
         path: PathBuf,
@@ -81,7 +81,7 @@ impl Loader {
             let reason = String::from_utf8_lossy(fault.text_bytes()).into_owned();
             LoadError::Unfit(path.clone(), format!("a library of functions: {reason}"))
         })?;
-        // The file of a replica goes on wherever the stream of its primary stands.
+        // A replica's AOF continues in the database that its primary's stream had selected.
         self.session.db = taking.stream_db.min(shard.dbs.count() - 1);
         let at = reader.offset();
         let (rest, source) = reader.into_rest();

@@ -1,4 +1,4 @@
-//! What a script calls: which commands it may, and how they are run.
+//! Checks and runs the commands that a script calls.
 
 use almandine_catalog::{Args, CommandId, Fault, Flags, index};
 use almandine_lua::Machine;
@@ -21,7 +21,8 @@ const READ_ONLY: Fault = Fault::new("ERR Write commands are not allowed from rea
 const NO_MEMORY: Fault = Fault::new("OOM command not allowed when used memory > 'maxmemory'.");
 
 impl Shard {
-    /// Whether a script may begin, by what it says of itself. One that says nothing may: each of its commands is judged alone.
+    /// Checks whether a script may start, based on its declared flags. A script without a shebang is checked per
+    /// command instead.
     pub(super) fn admit_script(
         &mut self,
         script: &Script,
@@ -79,7 +80,7 @@ impl Shard {
     pub(super) fn run_called(&mut self, run: &mut Run, session: &mut Session) {
         self.admit_and_run(run, session);
         if self.cluster.shows_slots() {
-            // The next command that the script calls stands where this one does.
+            // The script's next command reuses this buffer, so the cached hash would be wrong.
             self.dbs.forget_hash(0);
         }
     }
@@ -153,7 +154,7 @@ impl Shard {
         }
         self.admit_slots(command, args, session)
             .map_err(elsewhere)?;
-        // What has written already is not stopped half way.
+        // A script that has already written is not stopped halfway.
         if flags.contains(Flags::WRITE) && !rules.has_written {
             if let Some(reason) = self.node.write_refusal() {
                 return Err(Fault::text(reason));
@@ -175,7 +176,7 @@ impl Shard {
 }
 
 impl Shard {
-    /// `redis.acl_check_cmd`: whether the user of the caller may have a command run.
+    /// Implements `redis.acl_check_cmd`: replies whether the caller's user may run a command.
     pub(super) fn answer_permission(&self, machine: &mut Machine, session: &mut Session) {
         self.authorizer().look_at_login(session);
         let (request, reply) = machine.request_and_reply();
@@ -203,7 +204,7 @@ impl Shard {
     }
 }
 
-/// What holds for the next command of a script.
+/// The restrictions on a script's next command.
 #[derive(Debug, Clone, Copy)]
 struct Rules {
     is_read_only: bool,
@@ -211,7 +212,7 @@ struct Rules {
     has_written: bool,
 }
 
-/// A script cannot be sent elsewhere in its middle.
+/// Converts a cluster redirect into a script error, because a running script cannot be redirected.
 fn elsewhere(fault: Fault) -> Fault {
     match fault.code() {
         "CROSSSLOT" => {

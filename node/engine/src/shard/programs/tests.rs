@@ -1,4 +1,4 @@
-//! Transactions and scripts as the shard runs them.
+//! Tests of transaction and script execution.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -36,7 +36,7 @@ impl Stage {
         }
     }
 
-    /// Runs requests of a client and says what it was answered, and where the batch has stopped.
+    /// Runs a client's requests and returns the replies and why the batch stopped.
     fn run_as(&mut self, session: &mut Session, requests: &[&[&str]]) -> (String, Stop) {
         let mut buffer = Vec::new();
         for words in requests {
@@ -64,7 +64,7 @@ impl Stage {
             .0
     }
 
-    /// What the journal has got since the last call.
+    /// Flushes pending writes and returns the journal's contents, or an empty string if there were none.
     fn journal(&mut self) -> String {
         let journalled = self.shard.journal();
         let journal = &self.shard.node.journal;

@@ -22,12 +22,12 @@ use crate::node::orders::{ClusterRequest, Order};
 use crate::process::moment::Moment;
 use crate::shard::{Requests, Shard, Stop};
 
-/// Slots 12182 and 5061: the third shard's and the first's.
+/// Keys in slots 12182 and 5061, which belong to the third and the first shard.
 const FOREIGN: &str = "foo";
 const OWN: &str = "bar";
 const NOW_MS: i64 = 1_000_000_000_000;
 
-/// A shard of a node of the cluster.
+/// The engine shard of one cluster node, with three clients.
 struct Stage {
     shard: Shard,
     sessions: Vec<Session>,
@@ -73,7 +73,7 @@ impl Stage {
         cluster.publish(cluster_view);
     }
 
-    /// A client sends a batch; returns what it is answered at once.
+    /// Runs a batch for a client and returns the immediate replies.
     fn run_as(&mut self, client: usize, lines: &[&str]) -> String {
         let buffer = (lines.join("\r\n") + "\r\n").into_bytes();
         let mut batch = Batch::default();
@@ -104,7 +104,7 @@ impl Stage {
         }
     }
 
-    /// What others are sent: id, bytes, what follows.
+    /// Takes the pending deliveries as client ID, output and next action.
     fn parcels(&mut self) -> Vec<(u64, String, Next)> {
         let parcels = self.shard.take_parcels().into_iter();
         parcels
@@ -115,7 +115,7 @@ impl Stage {
             .collect()
     }
 
-    /// The effects since the last batch was handed to the journal.
+    /// Takes the buffered writes as space-separated words.
     fn effects(&mut self) -> String {
         let effects = self.shard.changes.effects.as_mut().expect("a journal");
         let text = String::from_utf8_lossy(effects.bytes()).into_owned();
@@ -206,7 +206,7 @@ fn a_redirection_spoils_a_transaction() {
     ]);
 }
 
-/// The slot has moved since the commands were queued: EXEC is told so, and the transaction is over.
+/// If the slot moves after the commands were queued, EXEC is redirected and the transaction is discarded.
 #[test]
 fn exec_is_judged_by_all_that_is_queued() {
     let mut stage = Stage::new(1);
@@ -320,7 +320,7 @@ fn what_belongs_to_a_slot_goes_with_it() {
         ),
     ];
     assert_eq!(parcels, expected);
-    // It is a subscriber no more.
+    // The client has left subscriber mode.
     stage.expect(&[("DBSIZE", ":1"), ("GET {b}", "$1\r\nv")]);
     assert_eq!(stage.shard.others.blocked.count(), 1);
 }
@@ -342,10 +342,10 @@ fn keys_of_nobodys_slots_and_of_slots_that_come_back_stay() {
     stage.expect(&[("DBSIZE", ":1")]);
 }
 
-/// What was wanted of the cluster, newest last.
+/// The submitted cluster requests, newest last.
 type PendingRequests = Arc<Mutex<Vec<ClusterRequest>>>;
 
-/// A stage whose requests somebody takes.
+/// Creates a fixture that captures cluster requests.
 fn with_requests() -> (Stage, PendingRequests) {
     let (stage, requests) = (Stage::new(1), PendingRequests::default());
     let taken = requests.clone();
@@ -359,7 +359,7 @@ fn with_requests() -> (Stage, PendingRequests) {
     (stage, requests)
 }
 
-/// The request that was made last.
+/// Takes the most recent request.
 fn next_request(requests: &PendingRequests) -> ClusterRequest {
     let request = requests.lock().expect("no panic").pop();
     request.expect("a request")
@@ -381,7 +381,7 @@ fn a_change_is_answered_when_it_is_decided() {
     let request = next_request(&requests);
     assert!(matches!(&request.change, ClusterChange::Orders(orders) if orders.len() == 1));
     assert_eq!(stage.parcels(), []);
-    // Others have raised it meanwhile.
+    // Other nodes have raised the epoch in the meantime.
     decide(&mut stage, request.ticket, Ok(Applied::Bumped(9)));
     let expected = (1, "+BUMPED 9\r\n".to_owned(), Next::Request);
     assert_eq!(stage.parcels(), [expected]);
@@ -393,7 +393,7 @@ fn a_change_is_answered_when_it_is_decided() {
 fn a_refusal_stands_in_place_of_the_reply() {
     let (mut stage, requests) = with_requests();
     assert_eq!(stage.run("CLUSTER DELSLOTS 1"), "");
-    // Nobody can take this back.
+    // A submitted change cannot be cancelled.
     assert_eq!(stage.run_as(1, &["CLIENT UNBLOCK 1"]), ":0\r\n");
     let request = next_request(&requests);
     let refusal = Refusal::SlotUnassigned(1.try_into().expect("a slot"));
@@ -454,7 +454,7 @@ fn wishes_of_a_client_that_has_gone_are_carried_out_all_the_same() {
     assert_eq!(stage.parcels(), []);
 }
 
-/// What is refused, or done already, leaves nothing behind that would hide what others decide.
+/// A rejected or no-op change must not leave a draft that hides later topology changes.
 #[test]
 fn a_draft_of_nothing_ends_with_its_command() {
     let mut stage = Stage::new(1);
@@ -477,7 +477,7 @@ fn a_draft_of_nothing_ends_with_its_command() {
     let slots = SlotSet::from_iter([super::Slot::try_from(1).expect("a slot")]);
     stage.publish(changed(&[Change::DelSlots { slots }]));
     let said = stage.run("CLUSTER ADDSLOTS 1");
-    // There is nobody to carry it out, but it is not refused.
+    // The change passes validation, and fails only because no effect handler is installed.
     assert!(
         said.starts_with("-ERR The cluster cannot be changed"),
         "{said}"
@@ -489,7 +489,7 @@ fn a_draft_ends_with_its_command() {
     let (mut stage, requests) = with_requests();
     assert_eq!(stage.run("CLUSTER DELSLOTS 1"), "");
     next_request(&requests);
-    // Not decided yet: the next command sees what is in force.
+    // The change is still pending, so the next command sees the committed topology.
     let said = stage.run_as(1, &["CLUSTER ADDSLOTS 1"]);
     assert_eq!(said, "-ERR Slot 1 is already busy\r\n");
     assert_eq!(
@@ -500,7 +500,7 @@ fn a_draft_ends_with_its_command() {
 
 #[test]
 fn a_node_of_a_group_takes_no_writes_before_it_has_a_role() {
-    // By the log one is a primary and the other a replica; neither has heard so.
+    // The topology lists node 1 as a primary and node 4 as a replica, but neither has applied its role.
     for myself in [1, 4] {
         let params = Params {
             replication_group: "g".into(),

@@ -1,9 +1,9 @@
-//! The bytes of a snapshot: an RDB file, or requests.
+//! The output buffer of a snapshot.
 
 use almandine_storage::aof::RequestEncoder;
 use almandine_storage::rdb::Assembly;
 
-/// See the module.
+/// Snapshot output in RDB format or as AOF commands.
 #[derive(Debug)]
 pub(super) enum Output {
     Rdb(Assembly),
@@ -14,7 +14,8 @@ pub(super) enum Output {
 }
 
 impl Output {
-    /// Bytes that a form has written for keys of database `db`. What ends within a key must be followed by its rest.
+    /// Appends encoded entries of database `db`. If `bytes` ends inside an entry, the next call must continue that
+    /// entry.
     pub(super) fn entries(&mut self, db: usize, bytes: &[u8]) {
         match self {
             Output::Rdb(file) => file.entries(db, bytes),
@@ -28,7 +29,7 @@ impl Output {
         }
     }
 
-    /// Bytes that have come since [`Output::take`].
+    /// Returns the number of bytes buffered since the last [`Output::take`].
     pub(super) fn len(&self) -> usize {
         match self {
             Output::Rdb(file) => file.len(),
@@ -36,7 +37,7 @@ impl Output {
         }
     }
 
-    /// What has come since the last call.
+    /// Takes the buffered bytes.
     pub(super) fn take(&mut self) -> Vec<u8> {
         match self {
             Output::Rdb(file) => file.take(),
@@ -44,7 +45,7 @@ impl Output {
         }
     }
 
-    /// The rest, when everything is in it.
+    /// Completes the output and returns the remaining bytes.
     pub(super) fn finish(self) -> Vec<u8> {
         match self {
             Output::Rdb(file) => file.finish(),

@@ -18,17 +18,17 @@ use crate::others::pubsub::Subscriptions;
 use crate::process::moment::Moment;
 use crate::shard::{Requests, Stop};
 
-/// What can be seen of the keys: a digest, and which there are in which database with which expiry.
+/// The DEBUG DIGEST of a dataset, and the database, name and expiry time of each key.
 type Seen = (String, Vec<(usize, Vec<u8>, Option<i64>)>);
 
-/// A shard and the clients who use it.
+/// A shard with two clients.
 struct Bench {
     shard: Shard,
     sessions: Vec<Session>,
     now_ms: i64,
 }
 
-/// Standalone, and by slot in one database.
+/// A single table as in standalone mode, or one table per slot.
 #[derive(Debug, Clone, Copy)]
 enum Kept {
     InOneTable,
@@ -64,7 +64,7 @@ impl Bench {
         }
     }
 
-    /// What client number `who` is answered; none if it must wait for the snapshot.
+    /// Runs a command for `client` and returns the reply, or `None` if it must wait for the snapshot.
     fn ask(&mut self, who: usize, line: &str) -> Option<String> {
         let mut bytes = Vec::new();
         let words: Vec<&str> = line.split(' ').collect();
@@ -107,7 +107,7 @@ impl Bench {
         self.shard.begin_snapshot(Purpose::File, self.now_ms);
     }
 
-    /// A slice of the snapshot; false at its end.
+    /// Runs one slice of the snapshot. Returns false when it has finished.
     fn walk(&mut self, file: &mut Vec<u8>) -> bool {
         self.shard.begin(Moment::of_day(self.now_ms));
         match self.shard.walk_snapshot(Duration::ZERO) {
@@ -122,7 +122,7 @@ impl Bench {
     }
 }
 
-/// A shard that holds what is in the file.
+/// Loads an RDB file into a new shard.
 fn loaded(file: &[u8], now_ms: i64) -> Bench {
     let mut bench = Bench::new(Kept::InOneTable, 77);
     bench.now_ms = now_ms;
@@ -149,7 +149,7 @@ fn loaded(file: &[u8], now_ms: i64) -> Bench {
     bench
 }
 
-/// Some command, seldom one that changes everything.
+/// Generates a random command, occasionally one that affects entire databases.
 fn command(rng: &mut Rng) -> String {
     let (key, other) = (rng.below(30), rng.below(30));
     let number = rng.below(1000);

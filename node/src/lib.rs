@@ -9,8 +9,8 @@
 //!  worker k              (ShardActor,) ConnectionActor ...   ── ExecuteBatches ──▶ ShardActor
 //! ```
 //!
-//! Actors move messages and bytes. What requests do is the engine's, which they call on the threads of its shards, and whose
-//! orders `actors/node/orders.rs` hands to whom they concern.
+//! Actors move messages and bytes. Commands are implemented in the engine, which the actors call on the shard threads.
+//! `actors/node/effects.rs` routes the engine's effects to the actors that carry them out.
 
 pub mod actors;
 
@@ -30,12 +30,14 @@ use crate::actors::node::NodeActor;
 use crate::actors::node::transport::Transport;
 use crate::actors::{http, sentinel};
 
-/// Runs a node until it is told to stop. `signals` is called on the control thread once the sockets are bound and before
-/// anybody is served; what it returns runs beside the node and may end it, see [`Node::end`].
+/// Runs a node until it shuts down.
+///
+/// `signals` is called on the control thread after the sockets are bound and before any client is served. The future it
+/// returns runs concurrently with the node and may shut it down with [`Node::end`].
 ///
 /// # Errors
-/// Why the node cannot serve: a certificate is no good, a socket could not be bound, another node writes the same files, or the
-/// kernel does not grant what is demanded of it.
+/// Fails if a certificate is invalid, a socket cannot be bound, another node has locked the data files, or the kernel
+/// does not support the configured I/O backend.
 pub fn run<S: Future<Output = ()> + 'static>(
     node: Arc<Node>,
     membership: Option<Membership>,

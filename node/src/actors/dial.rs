@@ -1,11 +1,11 @@
-//! Connections to other nodes.
+//! Outbound TCP connections to other nodes.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 
-/// Connects to the first address of `to` that answers, from the address `from` unless it is empty.
+/// Connects to the first reachable address of `to`, binding to `from` unless it is empty.
 pub(super) async fn connect(to: (&str, u16), from: &str) -> io::Result<TcpStream> {
     let from = match from {
         "" => None,
@@ -14,7 +14,7 @@ pub(super) async fn connect(to: (&str, u16), from: &str) -> io::Result<TcpStream
     connect_from(to, |_| from).await
 }
 
-/// The same, from an address that depends on that of the other end; none = the system chooses.
+/// Like [`connect`], but `from` picks the source address for each destination. `None` lets the OS choose.
 pub(super) async fn connect_from(
     to: (&str, u16),
     from: impl Fn(IpAddr) -> Option<IpAddr>,
@@ -29,7 +29,7 @@ pub(super) async fn connect_from(
     Err(last)
 }
 
-/// The same, to one address.
+/// Connects to one address, binding to `from` if it is given.
 pub(super) async fn connect_to(address: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,

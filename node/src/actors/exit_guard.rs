@@ -1,66 +1,50 @@
-//! How a parent learns that a child is gone: actix neither restarts nor reports a panic.
+//! Notifies a parent actor when a child exits. Actix neither reports a panic nor restarts the actor.
 
 use actix::{Message, Recipient};
 
-/// Which child.
+/// Identifies a supervised actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Child {
-    /// The parameters.
     Config,
-    /// The listening sockets.
     Listener,
-    /// Who answers HTTP.
     Http,
-    /// The subscriptions.
     PubSub,
-    /// The keyspace.
     Shard,
-    /// The files.
     Persistence,
-    /// The state of the cluster.
     Vault,
-    /// The links to other nodes of the cluster.
     Bus,
-    /// Who is there.
     FailureDetector,
-    /// The link with this number.
+    /// A cluster bus link, by link ID.
     BusLink(u64),
-    /// The handshakes of TLS.
     Handshakes,
-    /// The gate of a worker.
     Gate,
-    /// The port for clients of Sentinel.
     Sentinel,
-    /// The links to replicas and to the primary.
     Replication,
-    /// The link to the primary.
     PrimaryLink,
-    /// The link to the replica with this id.
+    /// A replica link, by client ID.
     ReplicaLink(u64),
-    /// The connection with this id.
+    /// A client connection, by client ID.
     Connection(u64),
 }
 
-/// How it ended.
+/// The cause of an actor's exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// It was told to, or had nothing left to do.
+    /// The actor was stopped or finished its work.
     Stopped,
-    /// A bug.
+    /// The actor was dropped during a panic.
     Panicked,
 }
 
-/// A child is gone. Sent by its [`ExitGuard`], once per life.
+/// A child has exited. Sent once by its [`ExitGuard`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct ChildExited {
-    /// Who.
     pub child: Child,
-    /// How.
     pub exit: Exit,
 }
 
-/// Held by a child; tells the parent when it is dropped, also by a panic.
+/// Held by a child actor. Notifies the parent when dropped, including during a panic.
 #[derive(Debug)]
 pub struct ExitGuard {
     child: Child,
@@ -68,12 +52,11 @@ pub struct ExitGuard {
 }
 
 impl ExitGuard {
-    /// A line from `child` to `parent`.
     pub fn new(child: Child, parent: Recipient<ChildExited>) -> Self {
         ExitGuard { child, parent }
     }
 
-    /// Who is told.
+    /// Returns the actor to notify.
     pub fn parent(&self) -> &Recipient<ChildExited> {
         &self.parent
     }

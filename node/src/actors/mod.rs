@@ -1,26 +1,28 @@
-//! The tree of actors. `NodeActor` starts the others in order and hears when one of them dies. An actor names only
-//! those below it in the order of `docs/architecture.md`; what it tells upwards it defines itself and sends to a `Recipient`.
+//! The supervision tree. `NodeActor` starts the other actors in order and is notified when one exits.
+//!
+//! An actor depends only on those below it in the layering of `docs/architecture.md`. To notify a higher layer, it
+//! defines the message itself and sends it to a `Recipient`.
 //!
 //! | actor | thread | owns | if it dies |
 //! |---|---|---|---|
-//! | `NodeActor` | control | the tree | the process exits |
-//! | `ConfigActor` | config | the parameters, the node's part in its cluster | the process exits |
-//! | `ListenerActor` | control | listening sockets | it is started again |
-//! | `HttpActor` | its own | who asks by HTTP | it is started again |
-//! | `ConnectionActor` | worker k | a socket, its session | that client is closed |
+//! | `NodeActor` | control | the supervision tree | the process exits |
+//! | `ConfigActor` | config | the parameters and the cluster state machine | the process exits |
+//! | `ListenerActor` | control | listening sockets | it is restarted |
+//! | `HttpActor` | http | HTTP connections | it is restarted |
+//! | `ConnectionActor` | worker k | a client's socket and session | the client is disconnected |
 //! | `ShardActor` | worker 0 | the keyspace | the process exits |
-//! | `PersistenceActor`, its `SyncActor` | disk, sync | the append-only file | the process exits |
-//! | `SnapshotFileActor` | snapshot | the snapshot that is being written | no more snapshots are written |
-//! | `HandshakeActor` | its own, once there is TLS | connections until their handshake is over | the process exits |
-//! | `GateActor` | worker k | replies that wait for the journal | the process exits |
-//! | `ReplicationActor` | worker 0 | the links to other nodes | the process exits |
-//! | `PrimaryLinkActor` | worker 0 | the connection to the primary | it is started again |
-//! | `ReplicaLinkActor` | worker 0 | the connection of a replica | the replica comes back |
-//! | `VaultActor` | its own | the state of the cluster on the disk | the process exits |
-//! | `FailureDetectorActor` | config | heartbeats, leases | the process exits |
-//! | `BusActor` | config | the links to the nodes of the cluster | the process exits |
-//! | `BusLinkActor` | config | a connection to one of them | it is made again |
-//! | `SentinelActor` | its own | the port for clients of Sentinel | the process exits |
+//! | `PersistenceActor`, its `SyncActor` | disk, sync | the AOF | the process exits |
+//! | `SnapshotFileActor` | snapshot | the snapshot file being written | no more snapshots are written |
+//! | `HandshakeActor` | handshakes (only with TLS) | connections during their TLS handshake | the process exits |
+//! | `ReplyGateActor` | worker k | replies that wait for a journal offset | the process exits |
+//! | `ReplicationActor` | worker 0 | the replication links | the process exits |
+//! | `PrimaryLinkActor` | worker 0 | the connection to the primary | it is restarted |
+//! | `ReplicaLinkActor` | worker 0 | the connection to one replica | the replica reconnects |
+//! | `MetaStoreActor` | dedicated | the cluster metadata on disk | the process exits |
+//! | `FailureDetectorActor` | config | heartbeats and leases | the process exits |
+//! | `BusActor` | config | the cluster bus links | the process exits |
+//! | `BusLinkActor` | config | the connection to one peer | the bus reconnects |
+//! | `SentinelActor` | sentinel | the Sentinel port | the process exits |
 //! | `PubSubActor` | pubsub | queues and connections for pub/sub between cluster nodes | the process exits |
 
 pub mod bus;

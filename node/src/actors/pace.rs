@@ -1,22 +1,22 @@
-//! How long until the next attempt: most often whoever has gone is back at once, and a link that works again after a second
-//! was a second too long away.
+//! Exponential backoff for reconnecting. The delays are short, because most peers return almost immediately and any
+//! delay extends the outage.
 
 use std::time::Duration;
 
-/// The first pause, and the longest. A new primary takes replicas some milliseconds after they know of it, and writes wait for
-/// them in `ack-mode durable`.
+/// The first and the longest delay. A new primary accepts replicas a few milliseconds after they learn of it, and with
+/// `ack-mode durable` writes wait for them.
 const PAUSES: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(500)];
-/// A link that was up for less was not worth being made at once.
+/// A link must stay up for this long to reset the backoff.
 const WORTH: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The backoff state of one link.
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     last: Duration,
 }
 
 impl Backoff {
-    /// The pause after an attempt; `was_up` = how long the link that it made was up, if it made one.
+    /// Returns the delay before the next attempt. `uptime` is how long the last link was up, if the attempt succeeded.
     pub(super) fn next(&mut self, was_up: Option<Duration>) -> Duration {
         let [first, longest] = PAUSES;
         self.last = match was_up {

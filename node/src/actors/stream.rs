@@ -1,5 +1,4 @@
-//! A connection of the threads that do not serve clients: to a primary, from a replica, to whoever is given keys, between the
-//! nodes of a cluster. Plain or over TLS.
+//! A plain or TLS stream for replication, MIGRATE, the cluster bus and the Sentinel port.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
@@ -12,10 +11,10 @@ use tokio::net::{TcpStream, UnixStream};
 
 /// The first byte of a TLS connection.
 pub(super) const TLS_HANDSHAKE: u8 = 0x16;
-/// Bytes of records that are received at a time.
+/// The read size for TLS records, in bytes.
 const RECORDS: usize = 128 << 10;
 
-/// See the module. Over TLS a write that was not carried out must come again with the same bytes.
+/// A socket with an optional TLS session. With TLS, a write that did not complete must be retried with the same bytes.
 pub(super) struct Stream {
     socket: Socket,
     session: Option<Box<Session>>,
@@ -28,7 +27,7 @@ enum Socket {
 }
 
 impl Stream {
-    /// A plain connection.
+    /// Wraps a connection without TLS.
     pub(super) fn plain(stream: TcpStream) -> Self {
         Stream {
             socket: Socket::Tcp(stream),
@@ -36,7 +35,7 @@ impl Stream {
         }
     }
 
-    /// The connection behind `fd`; `session` if it is one over TLS.
+    /// Registers `fd` with the current thread, using TLS if `session` is given.
     pub(super) fn open(
         fd: OwnedFd,
         is_unix: bool,
@@ -63,12 +62,12 @@ impl Stream {
         Ok((fd.try_clone_to_owned()?, self.session.take()))
     }
 
-    /// Whether it is over TLS.
+    /// Returns whether the stream uses TLS.
     pub(super) fn is_secure(&self) -> bool {
         self.session.is_some()
     }
 
-    /// Waits until there is something to read or, where that is wanted, something can be written.
+    /// Waits until the stream is readable or, if `writes` is set, writable.
     pub(super) async fn ready(&mut self, writes: bool) -> io::Result<Ready> {
         let interest = match writes {
             true => Interest::READABLE | Interest::WRITABLE,
@@ -84,7 +83,7 @@ impl Stream {
         }
     }
 
-    /// Reads what is there now; 0 = the peer has closed.
+    /// Reads without blocking. Returns 0 at EOF.
     pub(super) fn try_read(&mut self, into: &mut Vec<u8>) -> io::Result<usize> {
         let Stream { socket, session } = self;
         let Some(session) = session else {
@@ -102,7 +101,7 @@ impl Stream {
             }
         });
         if session.has_answers() {
-            // What does not leave now does with what is written next.
+            // Anything that cannot be sent now goes out with the next write.
             let _ = session.flush(|records| socket.try_write(records));
         }
         match read {
@@ -111,7 +110,7 @@ impl Stream {
         }
     }
 
-    /// Writes what the socket takes now.
+    /// Writes without blocking.
     pub(super) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match &mut self.session {
             None => self.socket.try_write(bytes),
@@ -135,7 +134,7 @@ impl Socket {
         }
     }
 
-    /// Appends what has come.
+    /// Appends the available input to `into`.
     fn poll_append(&self, into: &mut Vec<u8>, task: &mut Context<'_>) -> Poll<io::Result<usize>> {
         into.reserve(RECORDS);
         loop {
@@ -150,7 +149,7 @@ impl Socket {
         }
     }
 
-    /// `WouldBlock`: `task` is woken when there is room.
+    /// Writes without blocking. After `WouldBlock`, `task` is woken when the socket is writable.
     fn write_or_wake(&mut self, bytes: &[u8], task: &mut Context<'_>) -> io::Result<usize> {
         let polled = match self {
             Socket::Tcp(stream) => Pin::new(stream).poll_write(task, bytes),
@@ -163,7 +162,7 @@ impl Socket {
     }
 }
 
-/// `WouldBlock` is not an outcome here.
+/// Converts `WouldBlock` to `Pending`.
 fn polled<T>(outcome: io::Result<T>) -> Poll<io::Result<T>> {
     match outcome {
         Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
@@ -214,7 +213,7 @@ impl AsyncWrite for Stream {
         })
     }
 
-    /// Nothing that was written is held back.
+    /// Accepted writes are never buffered.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -241,7 +240,7 @@ impl AsRawFd for Stream {
 }
 
 impl Drop for Stream {
-    /// The peer hears that this is the end, and not a cut.
+    /// Sends `close_notify`, so that the peer can distinguish a clean close from truncation.
     fn drop(&mut self) {
         if let Some(session) = &mut self.session {
             session.close(|records| self.socket.try_write(records));

@@ -1,5 +1,5 @@
-//! Who may speak on the bus: whoever knows the secret, over TLS whoever has a certificate too. While there is neither, protected
-//! mode lets only nodes of this machine in.
+//! Access control for the cluster bus. A peer must know the cluster secret and, with TLS, present a certificate. If
+//! neither is configured, protected mode admits only peers on the same host.
 
 use std::net::{IpAddr, UdpSocket};
 use std::sync::{Arc, PoisonError};
@@ -14,36 +14,37 @@ use super::BusActor;
 use super::link::Close;
 use super::messages::Admit;
 
-/// Stands for "whoever reaches the bus" in `cluster-secret-accepted`.
+/// The value of `cluster-secret-accepted` that admits peers without a secret.
 const ANYBODY: &[u8] = b"*";
 
-/// How often [`BUS_PROTECTED`] is logged.
+/// Minimum interval between [`BUS_PROTECTED`] warnings.
 const ADVICE_PAUSE: Duration = Duration::from_secs(60);
 
-/// See the module.
+/// The rules for authenticating peers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Access {
-    /// What all nodes of the cluster know, and nobody else; empty = everybody may be one.
+    /// The cluster secret. If it is empty, peers need no secret.
     pub secret: Vec<u8>,
-    /// What some of them may still know, or know already, in its place.
+    /// A second secret that is accepted during a rotation.
     pub also: Option<Vec<u8>>,
-    /// Only nodes that speak TLS.
+    /// Whether peers must use TLS.
     pub by_tls: bool,
-    /// Only nodes of this machine.
+    /// Whether only peers on this host are admitted.
     pub is_protected: bool,
 }
 
-/// What a node has shown.
+/// The credentials that a peer has presented.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Proof {
-    /// That it knows this secret.
+    /// The secret that the peer authenticated with.
     pub secret: Vec<u8>,
-    /// That it speaks TLS, with a certificate.
+    /// Whether the peer used TLS with a certificate.
     pub by_tls: bool,
 }
 
 impl Access {
-    /// What the parameters say. A node that `knows_others` on other machines was let run so, and must not lose them.
+    /// Builds the rules from the parameters. Protected mode does not apply if the node `has_remote_peers`: it was
+    /// allowed to join them earlier and must not be cut off.
     pub fn of(params: &Params, knows_others: bool) -> Self {
         let secret = &params.cluster_secret;
         let also = params.cluster_secret_accepted.as_bytes();
@@ -60,31 +61,31 @@ impl Access {
         }
     }
 
-    /// The secrets that open the bus; the first is our own.
+    /// Returns the accepted secrets, this node's own first.
     pub(super) fn secrets(&self) -> impl Iterator<Item = &Vec<u8>> {
         std::iter::once(&self.secret).chain(&self.also)
     }
 
-    /// Whether a node that has shown this may stay.
+    /// Returns whether a peer with these credentials may be connected.
     pub(super) fn admits(&self, proof: &Proof) -> bool {
         let is_known = self.secrets().any(|secret| *secret == proof.secret);
         is_known && (proof.by_tls || !self.by_tls)
     }
 
-    /// Whether a node at this address is kept out.
+    /// Returns whether protected mode rejects this address.
     pub fn keeps_out(&self, ip: IpAddr) -> bool {
         self.is_protected && !is_here(ip)
     }
 }
 
-/// Whether the address is one of this machine.
+/// Returns whether the address belongs to this host.
 pub fn is_here(ip: IpAddr) -> bool {
     let ip = ip.to_canonical();
     ip.is_loopback() || UdpSocket::bind((ip, 0)).is_ok()
 }
 
 impl BusActor {
-    /// Strangers decide how often it is asked for.
+    /// Logs the protected mode warning. Rate-limited, because any host can trigger it.
     pub(super) fn tell_how_to_get_in(&mut self) {
         if self.told.is_none_or(|told| told.elapsed() > ADVICE_PAUSE) {
             self.told = Some(Instant::now());
@@ -96,7 +97,7 @@ impl BusActor {
 impl Handler<Admit> for BusActor {
     type Result = ();
 
-    /// Whoever has come in by what does not count any more comes again, or does not.
+    /// Closes the links whose credentials are no longer valid, so that those peers must authenticate again.
     fn handle(&mut self, Admit(access): Admit, _: &mut Context<Self>) {
         for link in self.links.values() {
             if link.up.is_some() && !access.admits(&link.proof) {
@@ -129,7 +130,7 @@ mod tests {
         assert!(!is_protected(&[("tls-cluster", "yes")]));
         let access = Access::of(&with(&[]), false);
         assert!(!access.keeps_out([127, 0, 0, 1].into()));
-        // Reserved: no machine has it.
+        // A reserved address that no host has.
         assert!(access.keeps_out([240, 0, 0, 1].into()));
     }
 

@@ -16,7 +16,7 @@ use super::link::{Authenticated, Close, Origin};
 use super::messages::{BusReport, Release};
 use super::{BusActor, Target};
 
-/// The bus's knowledge of duplicate processes.
+/// Tracks processes that share a node ID.
 #[derive(Debug, Default)]
 pub(super) struct DuplicateGuard {
     duplicates: Duplicates,
@@ -30,7 +30,7 @@ impl DuplicateGuard {
         self.duplicates.disconnected(id::NodeId::new(peer));
     }
 
-    /// This node has dialled `address` and found another process with its own ID.
+    /// Warns, once, that the process at `address` has this node's ID.
     pub(super) fn found_own_id(&mut self, address: &str) {
         if !std::mem::replace(&mut self.has_warned_of_own_id, true) {
             warn!(
@@ -42,7 +42,7 @@ impl DuplicateGuard {
     }
 }
 
-/// Picks the ID of this process.
+/// Generates a random ID for this process.
 pub(super) fn new_process_id() -> ProcessId {
     ProcessId(
         RandomState::new()
@@ -52,7 +52,7 @@ pub(super) fn new_process_id() -> ProcessId {
 }
 
 impl BusActor {
-    /// Whether a connection that has just authenticated may become a link.
+    /// Returns whether a connection that has just authenticated may become a link.
     fn admits_process(&mut self, greeted: &Authenticated, ctx: &mut Context<Self>) -> bool {
         let Some(process) = greeted.process else {
             return true;

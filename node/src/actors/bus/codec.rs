@@ -1,13 +1,13 @@
-//! Frames between nodes:
+//! The frame format of the cluster bus:
 //!
 //! ```text
-//!   [length u32][version u8][kind u8][cluster id 20][counter u64][tag 32][body]      numbers: high byte first
+//!   [length u32][version u8][kind u8][cluster id 20][counter u64][tag 32][body]      integers are big-endian
 //! ```
 //!
-//! The length is that of everything behind it. The tag is an HMAC-SHA256 of all else behind the length, with a key that only
-//! this direction of this connection has (`greeting.rs`); the counter rises by one with each frame. So a frame that was
-//! changed, comes from a stranger or from another connection has a wrong tag, and one that comes twice a wrong counter.
-//! Nothing in a frame is looked at before its tag is right, but its length and version.
+//! The length counts the bytes that follow it. The tag is an HMAC-SHA256 over all other fields after the length, with a
+//! key unique to this connection and direction (`greeting.rs`). The counter increases by one per frame. A frame that
+//! was modified, forged or copied from another connection therefore fails the tag check, and a replayed frame fails the
+//! counter check. Only the length and version are read before the tag is verified.
 
 use std::{fmt, io};
 
@@ -17,34 +17,34 @@ use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use tokio_util::codec::{Decoder, Encoder};
 
-/// A node, as the bus sees it.
+/// A node ID in wire format.
 pub type NodeId = [u8; 20];
-/// A cluster, as the bus sees it.
+/// A cluster ID in wire format.
 pub type ClusterId = [u8; 20];
-/// What makes tags.
+/// The HMAC key for frame tags.
 pub(super) type Key = Hmac<Sha256>;
 
-/// Bytes of a body. Snapshots of the topology are the longest; this is the one place that bounds them.
+/// Maximum body size in bytes. Topology snapshots are the largest bodies, and this is their only limit.
 pub const BODY_MAX: usize = 4 << 20;
-/// Rises when the layout changes.
+/// Incremented when the frame layout changes.
 pub(super) const VERSION: u8 = 1;
 const LENGTH: usize = 4;
 const TAG: usize = 32;
 const TAGGED: usize = 1 + 1 + 20 + 8;
 const HEADER: usize = TAGGED + TAG;
 
-/// Who may receive a frame.
+/// The frame type, which determines the nodes that accept it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Whoever wants: it shows that the link is alive. What it says besides is not read by versions that expect nothing in it.
+    /// A keepalive, accepted by any node. It may have a body, which releases that do not expect one ignore.
     Idle,
-    /// Members of the same cluster.
+    /// Accepted only by members of the same cluster.
     Member,
-    /// Members of any cluster: how clusters come to know each other.
+    /// Accepted by members of any cluster, so that nodes can meet and join.
     Join,
 }
 
-/// What travels.
+/// A decoded frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Frame {
     pub(super) kind: Kind,
@@ -52,19 +52,19 @@ pub(super) struct Frame {
     pub(super) body: Bytes,
 }
 
-/// Why a link has ended.
+/// The reason a link was closed.
 #[derive(Debug)]
 pub(super) enum LinkError {
-    /// The connection.
+    /// The connection failed.
     Io(io::Error),
-    /// What has come is no frame, or not for us.
+    /// The peer violated the protocol or was rejected.
     Bad(Fault),
-    /// It is not wanted any more.
+    /// This node closed the link.
     Closed,
 }
 
 impl LinkError {
-    /// What is counted.
+    /// Returns the reason to record in the drop counters, if any.
     pub(super) fn fault(&self) -> Option<Fault> {
         match self {
             LinkError::Bad(fault) => Some(*fault),
@@ -104,7 +104,7 @@ impl Kind {
     }
 }
 
-/// Writes frames.
+/// Encodes and signs frames.
 pub(super) struct Sealer {
     key: Key,
     counter: u64,
@@ -125,7 +125,7 @@ impl Encoder<Frame> for Sealer {
         }
         let length = HEADER + frame.body.len();
         out.reserve(LENGTH + length);
-        // It fits: the body is bounded above.
+        // The cast cannot truncate: the body size was checked above.
         out.put_u32(length as u32);
         let tagged = out.len();
         out.put_u8(VERSION);
@@ -142,16 +142,16 @@ impl Encoder<Frame> for Sealer {
     }
 }
 
-/// Reads frames.
+/// Verifies and decodes frames.
 pub(super) struct Opener {
-    /// The first frame shows which of them counts.
+    /// Candidate keys. The first frame selects one for the rest of the connection.
     keys: Vec<Key>,
     chosen: usize,
     counter: u64,
 }
 
 impl Opener {
-    /// Frames made with one of these keys.
+    /// Creates a decoder that accepts frames signed with one of `keys`.
     pub(super) fn new(keys: Vec<Key>) -> Self {
         Opener {
             keys,
@@ -160,12 +160,13 @@ impl Opener {
         }
     }
 
-    /// Which key the frames are made with; it counts from the first one on.
+    /// Returns the index of the peer's key. Valid once the first frame is decoded.
     pub(super) fn chosen(&self) -> usize {
         self.chosen
     }
 
-    /// Who has not shown yet that it knows the secret does so with an empty frame, and cannot make us wait for more.
+    /// Returns the length limit for the next frame. The first frame must be empty, so that an unauthenticated peer
+    /// cannot make this node buffer a body.
     fn length_max(&self) -> usize {
         match self.counter {
             0 => HEADER,
@@ -252,7 +253,7 @@ mod tests {
         }
     }
 
-    /// An empty frame, then one for each of `bodies`.
+    /// Encodes an empty frame, followed by one frame for each of `bodies`.
     fn sealed(bodies: &[&[u8]]) -> BytesMut {
         let (mut sealer, mut out) = (Sealer::new(key(b"secret")), BytesMut::new());
         for body in [&b""[..]].iter().chain(bodies) {

@@ -18,12 +18,12 @@ use super::watch::Endpoints;
 use crate::actors::dial::{connect_from, connect_to};
 use crate::actors::stream::{Stream, TLS_HANDSHAKE};
 
-/// Bytes that are read or written at once; a frame may be longer.
+/// Target size of a read or write, in bytes. A frame may be larger.
 pub(super) const AT_ONCE: usize = 1 << 16;
 
 /// The receiving half.
 pub(super) struct FrameReader {
-    /// What this end sees of the connection.
+    /// The connection's addresses as seen from this node.
     pub(super) ends: Endpoints,
     pub(super) socket: ReadHalf<Stream>,
     pub(super) opener: Opener,
@@ -37,7 +37,7 @@ pub(super) struct FrameWriter {
     pub(super) unsent: BytesMut,
 }
 
-/// A connection whose ends have shown who they are.
+/// A connection on which both nodes have authenticated.
 pub(super) struct AuthenticatedStream {
     pub(super) greeted: Authenticated,
     pub(super) purpose: Purpose,
@@ -76,17 +76,17 @@ impl FrameWriter {
     }
 }
 
-/// A connection, and who is to be there.
+/// A TCP connection before the greeting.
 struct Connected {
     stream: TcpStream,
-    /// As it was dialled.
+    /// The dialled host; empty for an inbound connection.
     host: String,
     side: Side,
     purpose: Purpose,
     expected: Option<NodeId>,
 }
 
-/// A connection that ends within the greeting is one thing, one that fails another.
+/// Maps EOF during the greeting to a protocol error, and any other failure to an I/O error.
 fn cut_short(error: io::Error) -> LinkError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => LinkError::Bad(Fault::Greeting),
@@ -129,7 +129,7 @@ impl Shared {
         })
     }
 
-    /// The connection over TLS, or as it is; and the address of the other end.
+    /// Enforces protected mode and negotiates TLS if needed. Returns the stream, the peer's address and the endpoints.
     async fn guard(
         &self,
         stream: TcpStream,
@@ -173,7 +173,7 @@ impl Shared {
         }))
     }
 
-    /// Both sides have said who they are and shown that they know the secret.
+    /// Connects, exchanges greetings and verifies that the peer knows the secret.
     pub(super) async fn begin(
         &self,
         link: u64,
@@ -215,7 +215,7 @@ impl Shared {
             return Err(LinkError::Bad(Fault::Stranger));
         }
         let secret = access.secrets().nth(frame_reader.opener.chosen());
-        // The dialler's word counts.
+        // The dialler decides the purpose.
         let purpose = match side {
             Side::Dialler => purpose,
             Side::Listener => wanted,
@@ -244,7 +244,7 @@ impl Shared {
         })
     }
 
-    /// A connection that we have made.
+    /// Performs the TLS handshake on an outbound connection, if TLS is required.
     async fn secure(
         &self,
         stream: TcpStream,
@@ -257,8 +257,8 @@ impl Shared {
         }
     }
 
-    /// An incoming connection. A node with a certificate accepts TLS even when it does not require it, so that
-    /// a running cluster can enable TLS one node at a time.
+    /// Performs the TLS handshake on an inbound connection if the peer starts one. A node with a certificate accepts
+    /// TLS even when it does not require it, so that a running cluster can enable TLS one node at a time.
     async fn receive(&self, stream: TcpStream, access: &Access) -> Result<Stream, LinkError> {
         let handshakes = self.settings.handshakes.as_ref();
         if let Some(handshakes) = handshakes.filter(|handshakes| handshakes.are_ready()) {

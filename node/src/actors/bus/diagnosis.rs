@@ -1,4 +1,4 @@
-//! Tells the operator which parameter keeps a peer off the bus, without repeating it for every attempt.
+//! Logs the parameter that prevents a peer from authenticating, without repeating it for every attempt.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -9,7 +9,7 @@ use tracing::warn;
 
 use super::codec::LinkError;
 
-/// A failure is logged again if it returns after this long without it.
+/// A failure is logged again only if it has not occurred for this long.
 const QUIET: Duration = Duration::from_secs(60);
 /// Any host can cause failures, so their number is bounded.
 const PEERS_MAX: usize = 256;
@@ -19,7 +19,7 @@ const PEERS_MAX: usize = 256;
 pub(super) struct Diagnosis(BTreeMap<(IpAddr, &'static str), Instant>);
 
 impl Diagnosis {
-    /// A connection with `peer` has failed before it was authenticated.
+    /// Records that a connection with `peer` failed before it was authenticated.
     pub(super) fn note(&mut self, peer: SocketAddr, error: &LinkError) {
         let advice = match error.fault() {
             Some(Fault::Tag) => "it has another cluster-secret",

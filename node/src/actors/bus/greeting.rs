@@ -1,13 +1,15 @@
-//! How a connection begins: both sides say who they are and a number that was never used before, then each proves with its
-//! first frame that it knows the secret.
+//! The cluster bus handshake. Each side sends a greeting with its node ID and a fresh nonce, then proves with its first
+//! frame that it knows the secret.
 //!
 //! ```text
 //!   [magic 4][version u8][node id 20][nonce 32]
 //! ```
 //!
-//! The nonce is `[marker 8][process id 8][random 16]`. Earlier releases send 32 random bytes, and read these as such.
+//! The nonce is `[marker 8][process id 8][random 16]`. Earlier releases send 32 random bytes and treat the nonce as
+//! opaque.
 //!
-//! Both greetings are in the keys of the two directions, so no frame is any good on another connection or sent back.
+//! The key for each direction is derived from both greetings, so a frame cannot be replayed on another connection or
+//! reflected to its sender.
 
 use almandine_cluster::duplicates::ProcessId;
 use almandine_engine::cluster::bus_counters::Fault;
@@ -15,37 +17,36 @@ use hmac::Mac;
 
 use super::codec::{Key, LinkError, NodeId, VERSION};
 
-/// Bytes of a greeting.
 pub(super) const GREETING: usize = MAGIC.len() + 1 + 20 + NONCE;
 const MAGIC: [u8; 4] = *b"ALMB";
-/// Of who has nothing to say: see `watch.rs`.
+/// Identifies a connection that only detects a process exit; see `watch.rs`.
 const WATCH_MAGIC: [u8; 4] = *b"ALMW";
 const RELAY_MAGIC: [u8; 4] = *b"ALMP";
 const NONCE: usize = 32;
-/// Begins a nonce that holds a process ID.
+/// The prefix of a nonce that contains a process ID.
 const PROCESS_MARKER: [u8; 8] = *b"process:";
-/// What the keys are for.
+/// The domain separation label for key derivation.
 const PURPOSE: &[u8] = b"almandine bus 1";
 
-/// Who has made the connection.
+/// Whether a node dialled or accepted the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
     Dialler,
     Listener,
 }
 
-/// What a connection is for, by the word of who has made it.
+/// The purpose of a connection, as declared by the dialler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Frames.
+    /// Carries cluster control messages.
     Talk,
-    /// To see when the process at the other end ends.
+    /// Detects the exit of the peer's process.
     Watch,
-    /// Pub/sub messages from the dialler.
+    /// Carries pub/sub messages from the dialler.
     Relay,
 }
 
-/// What `node` says first, on this connection only.
+/// Builds a greeting with a fresh nonce.
 pub(super) fn greeting(
     node: NodeId,
     process: ProcessId,
@@ -67,13 +68,13 @@ pub(super) fn greeting(
     Ok(greeting)
 }
 
-/// The sender's process, unless it runs an earlier release.
+/// Returns the sender's process ID, or `None` if it runs an earlier release.
 pub(super) fn process(greeting: &[u8; GREETING]) -> Option<ProcessId> {
     let rest = greeting[GREETING - NONCE..].strip_prefix(&PROCESS_MARKER)?;
     rest.first_chunk().copied().map(ProcessId)
 }
 
-/// Who says this, and for what.
+/// Validates a greeting and returns the sender's node ID and the connection's purpose.
 pub(super) fn who(greeting: &[u8; GREETING]) -> Result<(NodeId, Purpose), LinkError> {
     let (magic, rest) = greeting.split_at(MAGIC.len());
     let (version, rest) = rest.split_at(1);
@@ -91,7 +92,7 @@ pub(super) fn who(greeting: &[u8; GREETING]) -> Result<(NodeId, Purpose), LinkEr
     Ok((*node, purpose))
 }
 
-/// The keys for what `side` sends and for what it receives.
+/// Derives the send and receive keys for `side`.
 pub(super) fn keys(
     secret: &[u8],
     side: Side,

@@ -1,5 +1,8 @@
-//! One connection to another node. Started by `BusActor`, which dials or has accepted; owns the connection; tells the owner of
-//! the bus what it receives, and the bus who is at the other end and how it ended.
+//! One cluster bus connection.
+//!
+//! `BusActor` starts a `BusLinkActor` for each connection that it dials or accepts. The actor owns the socket and the
+//! send queue, accepts `SendFrame` and `Close`, and delivers received frames directly to the owner of the bus. When it
+//! stops, `BusActor` is notified and redials if the peer is still wanted.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -25,17 +28,17 @@ use super::watch::{Endpoints, Found, NOBODY, Watched};
 use super::{BusActor, Shared, Target};
 use crate::actors::exit_guard::ExitGuard;
 
-/// Send this frame, if there is room for it. Sent by `BusActor`.
+/// Queues a frame, or drops it if the queue is full. Sent by `BusActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct SendFrame(pub(super) Frame);
 
-/// Close. Sent by `BusActor`.
+/// Closes the link. Sent by `BusActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Close;
 
-/// The other end has shown who it is. Sent by a link; nothing is read unless the answer is true.
+/// The peer has authenticated. Sent by a link, which reads frames only if the reply is `true`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "bool")]
 pub(super) struct Authenticated {
@@ -45,11 +48,11 @@ pub(super) struct Authenticated {
     pub(super) cluster: ClusterId,
     pub(super) address: SocketAddr,
     pub(super) local: IpAddr,
-    /// By what it has come in.
+    /// The credentials that the peer presented.
     pub(super) proof: Proof,
 }
 
-/// A link is over. Sent by it, last.
+/// The last message that a link sends to `BusActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Ended {
@@ -57,23 +60,23 @@ pub(super) struct Ended {
     pub(super) why: LinkError,
 }
 
-/// Where a link comes from.
+/// How a connection is established.
 #[derive(Debug)]
 pub(super) enum Origin {
-    /// We dial.
+    /// An outbound control link.
     Dial(Target),
-    /// We dial the process of a node, to see when it ends.
+    /// An outbound connection that detects the exit of the peer's process.
     Watch { peer: NodeId, place: SocketAddr },
-    /// The pub/sub thread dials.
+    /// An outbound connection from the pub/sub thread.
     Relay(Target),
-    /// Somebody has dialled us.
+    /// An inbound connection.
     Accepted(TcpStream),
 }
 
-/// See the module.
+/// Runs one connection to a peer.
 pub(super) struct BusLinkActor {
     number: u64,
-    /// Until it is started.
+    /// Moved to the I/O task when the actor starts.
     begin: Option<(Origin, Receiver<Frame>)>,
     outbox: Sender<Frame>,
     shared: Arc<Shared>,
@@ -153,7 +156,7 @@ impl Handler<Close> for BusLinkActor {
     }
 }
 
-/// What carries the bytes.
+/// The task that performs a link's I/O.
 struct Wire {
     number: u64,
     shared: Arc<Shared>,
@@ -200,7 +203,7 @@ impl Wire {
         }
     }
 
-    /// Nothing is said any more, until the process at the other end is gone.
+    /// Keeps the connection idle until the peer closes it.
     async fn watch(&self, begun: AuthenticatedStream) -> LinkError {
         let AuthenticatedStream {
             greeted,
@@ -214,7 +217,7 @@ impl Wire {
             return LinkError::Closed;
         }
         let end = frame_reader.next().await;
-        // Dropped earlier it would close this end.
+        // Dropping the writer earlier would close this end.
         drop(frame_writer);
         match end {
             Ok(_) => LinkError::Bad(Fault::Kind),
@@ -260,7 +263,7 @@ impl Wire {
         }
     }
 
-    /// Sends what is queued, and a sign of life when there is nothing.
+    /// Sends queued frames, and keepalives while the queue is empty.
     async fn speak(&self, mut queue: Receiver<Frame>, mut frame_writer: FrameWriter) -> LinkError {
         if let Err(error) = frame_writer.flush().await {
             return error;

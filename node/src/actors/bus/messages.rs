@@ -1,4 +1,4 @@
-//! What the `BusActor` is told, and what it tells.
+//! Messages to and from `BusActor`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,31 +8,30 @@ use bytes::Bytes;
 use super::access::Access;
 use super::codec::{ClusterId, Kind, NodeId};
 
-/// From now on these may be nodes. Sent by `ConfigActor`.
+/// Replaces the rules for authenticating peers. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct Admit(pub Access);
 
-/// Keep a link to this node: make it now, and again whenever it breaks. Another address than before counts from the next
-/// attempt on. Sent by `ConfigActor`.
+/// Connects to a peer and reconnects whenever the link is lost. A changed address applies from the next attempt. Sent
+/// by `ConfigActor`.
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
 pub struct KeepLink {
-    /// Who must answer there.
+    /// The node expected at the address.
     pub peer: NodeId,
-    /// `host:port`; a name is resolved at every attempt.
+    /// `host:port`. A host name is resolved on every attempt.
     pub address: String,
 }
 
-/// Close the links to this node and make none any more. Sent by `ConfigActor`. It may still come by itself.
+/// Closes the links to a peer and stops dialling it. The peer may still connect to this node. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
 pub struct Forget {
-    /// Who.
     pub peer: NodeId,
 }
 
-/// Make a link to whoever is there, once. Sent by `ConfigActor`; answered by [`BusReport::Met`] or
+/// Dials an address once and accepts any node there. Sent by `ConfigActor`, which then receives [`BusReport::Met`] or
 /// [`BusReport::Unreachable`].
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
@@ -41,30 +40,28 @@ pub struct Meet {
     pub address: String,
 }
 
-/// A node may have moved here: dial it once, if there is no link to it. Sent by `ConfigActor`.
+/// Dials a peer once at a possible new address, unless it has a link. Sent by `ConfigActor`.
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
 pub struct DialOnce {
-    /// Who is expected there.
+    /// The node expected at the address.
     pub peer: NodeId,
     /// `host:port`.
     pub address: String,
 }
 
-/// Send this to a node, if there is a link to it and room in its queue; else it is dropped and counted, as the network may
-/// drop it too. Sent by `ConfigActor` and `FailureDetectorActor`.
+/// Sends a frame to a peer. Delivery is best effort: the frame is dropped and counted if there is no link or its queue
+/// is full. Sent by `ConfigActor` and `FailureDetectorActor`.
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
 pub struct Post {
-    /// To whom.
     pub to: NodeId,
-    /// Who may receive it.
     pub kind: Kind,
-    /// What it says; the bus does not look.
+    /// Opaque to the bus.
     pub body: Bytes,
 }
 
-/// What may be sent to many: made once, cheap to clone.
+/// An encoded message that is cheap to clone for several recipients.
 #[derive(Debug, Clone)]
 pub struct Parcel {
     kind: Kind,
@@ -72,88 +69,78 @@ pub struct Parcel {
 }
 
 impl Parcel {
-    /// For receivers of this kind.
     pub fn new(kind: Kind, body: Vec<u8>) -> Self {
         let body = body.into();
         Parcel { kind, body }
     }
 
-    /// On its way.
+    /// Addresses the message to a peer.
     pub fn to(self, to: NodeId) -> Post {
         let Parcel { kind, body } = self;
         Post { to, kind, body }
     }
 }
 
-/// The cluster is another one from now on: frames carry this id, and only such are taken. Sent by `ConfigActor`.
+/// Changes the cluster ID that outgoing frames carry and incoming frames must match. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
 pub struct JoinCluster(pub ClusterId);
 
-/// This node has another name from now on: all links end, and are made anew under that name. Sent by `ConfigActor`.
+/// Changes this node's ID and re-establishes all links with it. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
 pub struct BecomeNode(pub NodeId);
 
-/// What has happened. Sent by `BusActor` and its links. The next frame of a link is read when this one is handled.
+/// An event from `BusActor` or one of its links. A link reads its next frame only after the previous one is handled.
 #[derive(Debug, Clone, PartialEq, Eq, Message)]
 #[rtype(result = "()")]
 pub enum BusReport {
-    /// The first link to a node stands. Nothing is heard of a node before.
+    /// The first link to a peer has authenticated. Precedes any frame from that peer.
     LinkUp {
-        /// Who; it knows the secret.
         peer: NodeId,
-        /// Where the connection leads: its port is that of the bus only where we have made it.
+        /// The remote address. Its port is the peer's bus port only for an outbound link.
         address: SocketAddr,
-        /// Whether we have made it.
+        /// Whether this node dialled the connection.
         is_dialled: bool,
-        /// This end of the connection.
+        /// The local address of the connection.
         local: IpAddr,
-        /// What the peer understands.
+        /// The release that the peer runs.
         release: Release,
     },
-    /// [`Meet`] has found this node, to which there may have been a link before.
+    /// [`Meet`] has reached a node, which may have had a link already.
     Met {
-        /// Who.
         peer: NodeId,
-        /// Its cluster.
+        /// The peer's cluster.
         cluster: ClusterId,
-        /// As [`Meet`] said it.
+        /// The address given in [`Meet`].
         address: String,
     },
-    /// A node has said something.
+    /// A frame has arrived.
     Received {
-        /// Who.
         peer: NodeId,
-        /// Its cluster; another one than ours only if `kind` allows it.
+        /// The sender's cluster. Differs from this node's only if `kind` allows it.
         cluster: ClusterId,
-        /// Who may receive it.
         kind: Kind,
-        /// What it said.
         body: Bytes,
     },
-    /// The last link to a node is gone.
+    /// The last link to a peer has closed.
     LinkLost {
-        /// Who.
         peer: NodeId,
     },
-    /// The process that a node was has ended, which is certain. Follows [`BusReport::LinkLost`], before another link.
+    /// The peer's process has definitely exited. Sent after [`BusReport::LinkLost`] and before any new link.
     ProcessEnded {
-        /// Who.
         peer: NodeId,
     },
-    /// The links to a node now lead to another process; the previous one was not at the node's address.
+    /// The peer is now a different process, because the previous one was not at the registered address.
     ProcessReplaced {
-        /// Which node.
         peer: NodeId,
     },
     /// [`Meet`] has failed.
     Unreachable {
-        /// Where.
         address: String,
-        /// This node itself has answered.
+        /// Whether the address turned out to be this node's own.
         is_itself: bool,
-        /// Why, for people.
+        /// A human-readable explanation.
         reason: String,
     },
 }

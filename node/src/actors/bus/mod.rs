@@ -1,17 +1,20 @@
-//! The links between the nodes of a cluster. Started by `NodeActor`; owns the sockets of the bus and a `BusLinkActor` for each
-//! connection; tells its owner, `ConfigActor`, who is linked and what they say. What the bodies mean is not its concern.
+//! The cluster bus: authenticated links between nodes. Frame bodies are opaque to it.
+//!
+//! `ConfigActor` starts `BusActor` and receives its `BusReport`s. The actor owns the listening sockets and a
+//! `BusLinkActor` for each connection, and accepts the messages in `messages.rs` and `relay.rs`. If it stops, the
+//! process exits.
 //!
 //! ```text
 //!   messages.rs ──▶ mod.rs ── one for each connection ──▶ link.rs ── bytes ──▶ codec.rs
-//!                  who is kept, dialled, linked     │       greeting.rs: who is it, which keys
-//!                                                   │       access.rs:   who may speak at all
-//!                                                   └── watch.rs: has the process ended, or only a link
+//!                  peers, links and redialling      │       greeting.rs: peer identity, session keys
+//!                                                   │       access.rs:   access control
+//!                                                   └── watch.rs: distinguishes a process exit from a lost link
 //! ```
 //!
-//! Connections carry frames both ways. A node that is to be kept is dialled if there is no link to it, whoever has made it; two
-//! that dial each other at once have two links, of which each uses the older. Addresses change: if another node of the cluster
-//! answers where one was expected, that is a link to it. A link over which nothing comes for a while is closed: a node that has
-//! vanished without a word must not look like one that has nothing to say.
+//! Links are bidirectional, so a peer is dialled only if there is no link in either direction. Two nodes that dial each
+//! other at the same time get two links, and each sends on its older one. Addresses can change: if a different member
+//! is found at a peer's address, the connection becomes a link to that member. Idle links carry keepalives and silent
+//! links are closed, so that an unreachable peer does not look like an idle one.
 
 pub mod access;
 mod admission;
@@ -53,22 +56,22 @@ use self::watch::Watch;
 use super::exit_guard::{Child, ChildExited, Exit, ExitGuard};
 use super::pace::Backoff;
 
-/// Mailbox; bounds `send` only.
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 4096;
-/// Accepted connections that have not shown yet who they are.
+/// Maximum number of accepted connections that have not authenticated yet.
 const CROWD: usize = 128;
-/// After an accept that failed (out of descriptors): accepting at once would spin.
+/// Delay after a failed accept (out of file descriptors), to avoid a busy loop.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// Something else than a node listens at an address if so many attempts in a row have ended without a greeting; it may log each
-/// of them, so the next ones are rare.
+/// After this many consecutive attempts without a greeting, the address is assumed to belong to another service. That
+/// service may log every attempt, so retries slow down.
 const UNGREETED: u32 = 10;
 const UNGREETED_RETRY: Duration = Duration::from_secs(5);
 
-/// What all links know.
+/// State shared by all links.
 #[derive(Debug)]
 struct Shared {
     settings: BusSettings,
-    /// Where the sockets of the bus are bound.
+    /// The addresses that the bus listens on.
     places: Vec<SocketAddr>,
     node: Mutex<NodeId>,
     cluster: Mutex<ClusterId>,
@@ -99,11 +102,11 @@ impl Shared {
     }
 }
 
-/// Whom to dial.
+/// An address to dial.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Target {
     address: String,
-    /// Who must be there; none = whoever is.
+    /// The expected peer, or `None` to accept any node.
     peer: Option<NodeId>,
 }
 
@@ -116,16 +119,16 @@ impl Target {
     }
 }
 
-/// See the module.
+/// Maintains the links to the other nodes.
 pub struct BusActor {
     shared: Arc<Shared>,
     sockets: Vec<StdListener>,
     owner: Recipient<BusReport>,
-    /// When the log was last told how nodes on other machines get in.
+    /// When the protected mode warning was last logged.
     told: Option<Instant>,
     kept: BTreeMap<NodeId, WantedLink>,
     links: BTreeMap<u64, Link>,
-    /// Whose processes have ended, as is to be told when their links are closed.
+    /// Peers whose process has exited. The exit is reported once their last link is closed.
     ended: BTreeSet<NodeId>,
     guard: DuplicateGuard,
     diagnosis: Diagnosis,
@@ -135,39 +138,39 @@ pub struct BusActor {
     _exit_guard: ExitGuard,
 }
 
-/// A node to which there must be a link.
+/// A peer that is redialled whenever it has no link.
 #[derive(Default)]
 struct WantedLink {
     address: String,
     pace: Backoff,
-    /// Attempts in a row that have found something else than a node.
+    /// Consecutive attempts that received no valid greeting.
     no_greeting: u32,
-    /// The attempt that is to come.
+    /// The timer for the next attempt.
     retry: Option<SpawnHandle>,
 }
 
 struct Link {
     actor: Addr<BusLinkActor>,
     remote: Option<SocketAddr>,
-    /// Whom we have dialled.
+    /// The dialled target, for an outbound link.
     target: Option<Target>,
-    /// Who is there and since when, once it has shown it.
+    /// The peer and the time it authenticated.
     up: Option<(NodeId, Instant)>,
     /// The peer's process, unless it runs an earlier release.
     process: Option<ProcessId>,
-    /// By what it has come in.
+    /// The credentials that the peer presented.
     proof: Proof,
-    /// It is none, but tells when a process ends.
+    /// Set if the connection carries no frames and only detects a process exit.
     watch: Option<Watch>,
 }
 
-/// Somebody has dialled us. Sent by the actor's own task, which accepts the next one when this is handled.
+/// An inbound connection. The accept task waits until this is handled before it accepts the next one.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct Accepted(TcpStream);
 
 impl BusActor {
-    /// Accepts on `sockets` once it is started; tells `owner` everything; counts in `counters`.
+    /// Creates a bus that accepts on `sockets` once started and reports to `owner`.
     pub fn new(
         settings: BusSettings,
         sockets: Vec<StdListener>,
@@ -203,7 +206,7 @@ impl BusActor {
 
     fn listen(&self, socket: StdListener, ctx: &mut Context<Self>) -> io::Result<()> {
         socket.set_nonblocking(true)?;
-        // Others take a port that is free for the end of this process, so nothing less frees it.
+        // Peers treat a closed port as proof that this process has exited, so leak a descriptor to keep it open.
         std::mem::forget(socket.try_clone()?);
         let listener = TcpListener::from_std(socket)?;
         let me = ctx.address();
@@ -211,7 +214,7 @@ impl BusActor {
             loop {
                 match listener.accept().await {
                     Ok((stream, _)) => {
-                        // The task ends with the actor.
+                        // The task is cancelled when the actor stops.
                         let _ = me.send(Accepted(stream)).await;
                     }
                     Err(error) => {
@@ -275,7 +278,7 @@ impl BusActor {
         })
     }
 
-    /// Dials a node that is to be kept, unless there is a link to it, or an attempt is under way or about to be.
+    /// Dials a wanted peer after `delay`, unless a link exists or an attempt is in progress or scheduled.
     fn ensure(&mut self, peer: NodeId, pause: Duration, ctx: &mut Context<Self>) {
         let is_served = self.links_to(peer).next().is_some() || self.is_dialling(peer);
         let Some(kept) = self.kept.get_mut(&peer) else {
@@ -353,14 +356,15 @@ impl BusActor {
         self.ensure(peer, pause, ctx);
     }
 
-    /// Whether something that may be a node was found where one is kept.
+    /// Resets or increments the peer's count of consecutive greeting failures.
     fn note_greeting(&mut self, peer: NodeId, may_be_node: bool) {
         if let Some(kept) = self.kept.get_mut(&peer) {
             kept.no_greeting = if may_be_node { 0 } else { kept.no_greeting + 1 };
         }
     }
 
-    /// A link that was to find somebody has found `peer`. It is closed if there is another one to that node.
+    /// Handles an outbound link that has authenticated. If it reached a node other than the expected peer and that node
+    /// already has a link, the new link is closed.
     fn has_found(&mut self, target: Target, found: Authenticated, ctx: &mut Context<Self>) {
         let Authenticated {
             link,
@@ -433,7 +437,7 @@ impl Handler<ChildExited> for BusActor {
                 "a link of the bus has panicked and is closed"
             );
         }
-        // One that has told why it ends is not known any more.
+        // No-op if the link has already sent `LinkClosed`.
         self.link_is_gone(number, &LinkError::Closed, ctx);
     }
 }
@@ -445,7 +449,7 @@ impl Handler<KeepLink> for BusActor {
         let kept = self.kept.entry(peer).or_default();
         if kept.address != address {
             kept.address = address;
-            // What was learned of the old address is worth nothing, and it need not be waited for.
+            // The backoff applied to the old address, so dial the new one immediately.
             kept.pace = Backoff::default();
             kept.no_greeting = 0;
             if let Some(retry) = kept.retry.take() {
@@ -493,7 +497,7 @@ impl Handler<DialOnce> for BusActor {
             address,
             peer: Some(peer),
         };
-        // Several nodes may tell of it at once.
+        // Several nodes may report the same address at once.
         let mut dialled = self.links.values().filter(|link| link.up.is_none());
         let is_tried = dialled.any(|link| link.target.as_ref() == Some(&target));
         if !is_tried && self.links_to(peer).next().is_none() {
@@ -520,7 +524,7 @@ impl Handler<Post> for BusActor {
 impl Handler<BecomeNode> for BusActor {
     type Result = ();
 
-    /// Others know the links by the name that was said when they were made.
+    /// Closes all links, because peers identify a link by the node ID in its greeting.
     fn handle(&mut self, BecomeNode(node): BecomeNode, _: &mut Context<Self>) {
         *(self.shared.node.lock()).unwrap_or_else(PoisonError::into_inner) = node;
         for link in self.links.values() {

@@ -50,7 +50,7 @@ pub struct Incoming {
     shared: Arc<Shared>,
 }
 
-/// Names the actor that takes [`Incoming`] connections. Sent by `ConfigActor`.
+/// Registers the recipient of [`Incoming`] connections. Sent by `ConfigActor`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AcceptRelays(pub Recipient<Incoming>);
@@ -118,10 +118,10 @@ impl Dialer {
 }
 
 impl Reader {
-    /// Appends the body of the next frame. Cancelling this loses nothing.
+    /// Appends the body of the next frame. This method is cancel safe.
     ///
     /// # Errors
-    /// The connection has ended, or the peer is no longer in this cluster or no longer has its secret.
+    /// Fails if the connection is closed, the peer has left this cluster, or its credentials are no longer valid.
     pub async fn read(&mut self, into: &mut Vec<u8>) -> io::Result<()> {
         let frame = self.frames.next().await.map_err(io_error)?;
         if frame.cluster != self.shared.cluster() || !self.shared.access().admits(&self.proof) {
@@ -137,7 +137,7 @@ impl Writer {
     /// Sends one frame.
     ///
     /// # Errors
-    /// The connection has ended.
+    /// Fails if the connection is closed.
     pub async fn write(&mut self, body: Vec<u8>) -> io::Result<()> {
         let frame = self.shared.frame(Kind::Member, Bytes::from(body));
         self.frames.say(frame, &self.shared).map_err(io_error)?;
@@ -164,15 +164,15 @@ impl Incoming {
         })
     }
 
-    /// The node that has connected.
+    /// Returns the node that opened the connection.
     pub fn peer(&self) -> NodeId {
         self.greeted.peer
     }
 
-    /// Registers the connection with the calling thread.
+    /// Registers the connection with the calling thread's reactor.
     ///
     /// # Errors
-    /// The system refuses that.
+    /// Fails if the socket cannot be registered.
     pub fn open(self) -> io::Result<(Reader, Writer)> {
         let Incoming {
             greeted,
@@ -204,7 +204,7 @@ impl Incoming {
 }
 
 impl BusActor {
-    /// A handle for dialling with this bus's identity and secret.
+    /// Returns a handle for dialling with this bus's identity and secret.
     pub fn dialer(&self) -> Dialer {
         Dialer(self.shared.clone())
     }

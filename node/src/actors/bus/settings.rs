@@ -10,7 +10,7 @@ use super::admission;
 use super::codec::{ClusterId, NodeId};
 use crate::actors::handshake::Handshakes;
 
-/// What a bus works with.
+/// The configuration of a `BusActor`.
 #[derive(Debug, Clone)]
 pub struct BusSettings {
     /// The initial node ID.
@@ -23,20 +23,20 @@ pub struct BusSettings {
     pub access: Access,
     /// Performs TLS handshakes; `None` disables TLS.
     pub handshakes: Option<Handshakes>,
-    /// The address from which we dial; none = one of `listens` if there is one for it.
+    /// The source address for outbound connections. If `None`, a suitable one of `listen_ips` is used.
     pub source: Option<IpAddr>,
-    /// Where we listen, unless it is everywhere: others take the address that we come from for ours.
+    /// The listening addresses, excluding wildcards. Peers take a connection's source address as this node's address.
     pub listens: Vec<IpAddr>,
     /// The time limit for a peer to identify itself.
     pub greeting: Duration,
-    /// After so much silence a link is closed; after a quarter of it a sign of life is sent.
+    /// A link that receives nothing for this long is closed. Keepalives are sent after a quarter of it.
     pub silence: Duration,
-    /// Frames that may wait on a link.
+    /// The maximum number of frames queued on a link.
     pub queue: usize,
 }
 
 impl BusSettings {
-    /// With the usual times and bounds.
+    /// Creates settings with the default timeouts and limits.
     pub fn new(node: NodeId, cluster: ClusterId, secret: Vec<u8>) -> Self {
         BusSettings {
             node,
@@ -55,7 +55,7 @@ impl BusSettings {
         }
     }
 
-    /// From where `to` is dialled; none = the system chooses.
+    /// Returns the source address for dialling `to`, or `None` to let the OS choose.
     pub(super) fn source_to(&self, to: IpAddr) -> Option<IpAddr> {
         let reaches = |from: &&IpAddr| {
             (from.is_ipv4(), from.is_loopback()) == (to.is_ipv4(), to.is_loopback())

@@ -24,7 +24,7 @@ const C: NodeId = [0xc; 20];
 const CLUSTER: ClusterId = [1; 20];
 const SECRET: &[u8] = b"the secret";
 
-/// Passes on what it hears.
+/// Forwards bus reports to the test.
 struct Ear(UnboundedSender<BusReport>);
 
 impl Actor for Ear {
@@ -35,7 +35,7 @@ impl Handler<BusReport> for Ear {
     type Result = ();
 
     fn handle(&mut self, report: BusReport, _: &mut Context<Self>) {
-        // A test that has ended needs no more.
+        // The test may have finished.
         let _ = self.0.send(report);
     }
 }
@@ -48,7 +48,7 @@ impl Handler<ChildExited> for Ear {
     }
 }
 
-/// A bus, and what is heard of it.
+/// A running bus and its reports.
 struct Node {
     bus: Addr<BusActor>,
     reports: UnboundedReceiver<BusReport>,
@@ -134,12 +134,12 @@ async fn until(is_so: impl Fn() -> bool) {
     timeout(PATIENCE, waiting).await.expect("it comes about");
 }
 
-/// Runs `play` on a thread of actors.
+/// Runs a future to completion in a new actor system.
 fn play(play: impl Future<Output = ()>) {
     System::new().block_on(play);
 }
 
-/// A node that says what a test wants.
+/// A fake peer that sends arbitrary bytes.
 struct Raw {
     stream: TcpStream,
     sealer: Sealer,
@@ -152,7 +152,7 @@ impl Raw {
         Raw::greet(stream, node, Side::Dialler).await
     }
 
-    /// Shows that it knows the secret.
+    /// Completes the handshake with the correct secret.
     async fn greet(mut stream: TcpStream, node: NodeId, side: Side) -> Raw {
         let own = greeting(node, ProcessId([1; 8]), Purpose::Talk).unwrap();
         stream.write_all(&own).await.unwrap();
@@ -184,7 +184,7 @@ impl Raw {
         self.stream.write_all(bytes).await.unwrap();
     }
 
-    /// The body of the next frame that says something.
+    /// Returns the body of the next frame that is not a keepalive.
     async fn hear(&mut self) -> Bytes {
         let mut read = BytesMut::new();
         loop {
@@ -197,10 +197,10 @@ impl Raw {
     }
 }
 
-/// Nothing more is said; the other side closes.
+/// Shuts down the write half and waits for the bus to close the connection.
 async fn finish(mut stream: TcpStream) {
     let mut rest = Vec::new();
-    // How it ends is the other side's business.
+    // Either a clean close or a reset is acceptable.
     let _ = stream.shutdown().await;
     let _ = timeout(PATIENCE, stream.read_to_end(&mut rest))
         .await
@@ -233,7 +233,7 @@ fn two_nodes_talk_over_one_link_in_order() {
         a.bus.do_send(Forget { peer: B });
         a.lost(B).await;
         b.lost(A).await;
-        // It keeps us.
+        // B still wants a link to A and redials.
         b.up(A).await;
         a.up(B).await;
     });
@@ -249,7 +249,7 @@ fn a_node_that_gets_another_name_is_known_by_it() {
         a.bus.do_send(BecomeNode(C));
         a.lost(B).await;
         b.lost(A).await;
-        // It keeps whom it kept.
+        // The wanted peers survive the ID change.
         a.up(B).await;
         b.up(C).await;
     });
@@ -270,7 +270,7 @@ fn who_is_met_is_told_and_who_is_not_there_too() {
         b.up(A).await;
         b.post(A, Kind::Join, b"welcome");
         a.hears(B, Kind::Join, b"welcome").await;
-        // It has a port, and does not listen.
+        // Bound but not listening, so connections are refused.
         let closed = TcpSocket::new_v4().unwrap();
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         for (address, fault) in [
@@ -309,7 +309,7 @@ fn a_stranger_at_an_address_is_left_alone() {
     });
 }
 
-/// Containers that come back may have each other's addresses.
+/// Restarted containers may swap addresses.
 #[test]
 fn a_member_at_the_address_of_another_is_linked_once() {
     play(async {
@@ -318,7 +318,7 @@ fn a_member_at_the_address_of_another_is_linked_once() {
         a.keep(B, &c.address);
         a.up(C).await;
         c.up(A).await;
-        // It goes on to look for the one that it wants, and needs no second link to the other.
+        // A keeps dialling for B, without keeping a second link to C.
         let sent = c.counters.sent().0;
         until(|| c.counters.sent().0 >= sent + 3).await;
         a.bus.do_send(DialOnce {
@@ -329,7 +329,7 @@ fn a_member_at_the_address_of_another_is_linked_once() {
         b.up(A).await;
         a.post(C, Kind::Member, b"still there");
         c.hears(A, Kind::Member, b"still there").await;
-        // What a sign of life says is for who expects it.
+        // A keepalive with a body is delivered.
         a.post(B, Kind::Idle, b"by the way");
         b.hears(A, Kind::Idle, b"by the way").await;
     });
@@ -401,7 +401,7 @@ fn noise_is_counted_and_the_node_goes_on() {
                 .concat();
             }
             let mut stream = TcpStream::connect(&a.address).await.unwrap();
-            // It may be closed before all is said.
+            // The bus may close the connection before the write completes.
             let _ = stream.write_all(&noise).await;
             finish(stream).await;
         }
@@ -421,7 +421,7 @@ fn noise_is_counted_and_the_node_goes_on() {
     });
 }
 
-/// Somebody who knows the secret sends what is no good: its link ends, and what came before was heard.
+/// An invalid frame from an authenticated peer closes its link. Earlier frames are still delivered.
 #[test]
 fn bad_frames_end_their_link_and_nothing_else() {
     type Spoil = fn(&mut Raw) -> BytesMut;
@@ -536,7 +536,7 @@ fn a_link_without_news_stays() {
         a.keep(B, &b.address);
         a.up(B).await;
         b.up(A).await;
-        // The first shows the secret, the others are signs of life: they span more than the silence.
+        // The first frame authenticates. The rest are keepalives, which together span more than the idle timeout.
         until(|| a.counters.received().0 > 6 && b.counters.received().0 > 6).await;
         a.post(B, Kind::Member, b"news");
         b.hears(A, Kind::Member, b"news").await;

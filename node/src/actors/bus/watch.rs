@@ -1,17 +1,19 @@
-//! How a node learns that the process of another has ended, and not only a link to it.
+//! Detects that a peer's process has exited, as opposed to its link being lost.
 //!
 //! ```text
-//!   both ends of a link see the same two addresses ──▶ nothing is between them: a second connection, which carries nothing
-//!   the host ends that one in order, with no reset  ┐
-//!   and refuses another to the port of the process  ┴──▶ the process has ended
+//!   both ends of a link see the same addresses ──▶ no proxy or NAT: open a second, idle "watch" connection
+//!   the watch connection ends with FIN, not RST     ┐
+//!   and a new connection to the bus port is refused ┴──▶ the process has exited
 //! ```
 //!
-//! A host that ends a process closes its connections in order, unless something is unread there: so nothing is sent on this one.
-//! A firewall, and a host that has taken the address over, refuse as well, but they can only reset. A proxy closes in order when
-//! it goes, but the ends see other addresses then. The port stays taken as long as the process lives, whatever becomes of its
-//! bus. What cannot be known so is left to silence.
+//! When a process exits, the kernel closes its connections with FIN unless they have unread data, so nothing is sent on
+//! the watch connection. A firewall, or another host that has taken over the address, also refuses connections but can
+//! only reset existing ones. A proxy sends FIN when it exits, but then the two ends see different addresses. The bus
+//! port stays open for the life of the process, even if the bus stops. All other failures are left to the heartbeat
+//! timeout.
 //!
-//! What an end sees of a link it says in a sign of life for nobody's cluster, which older versions pass over: nobody watches them.
+//! Each end reports its view of the addresses in a keepalive with a reserved cluster ID. Older releases ignore that
+//! frame and are not watched.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -28,26 +30,26 @@ use super::messages::BusReport;
 use super::{BusActor, Link};
 use crate::actors::dial::connect_to;
 
-/// Whose frames say what the sender sees of the connection. Nodes that have no cluster yet are of number 0.
+/// The reserved cluster ID of frames that carry [`Endpoints`]. Zero is taken by nodes that have no cluster yet.
 pub(super) const NOBODY: ClusterId = [0xff; 20];
-/// How long a host may take to end a process whose links it has ended.
+/// How long the port of an exiting process may stay open after its connections have closed.
 pub(super) const PATIENCE: Duration = Duration::from_millis(200);
-/// Pause before a broken watch is replaced.
+/// Delay before a broken watch connection is replaced.
 const REWATCH: Duration = Duration::from_secs(1);
-/// Between two questions.
+/// Interval between probes of the peer's port.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// What one end sees of a connection.
+/// The addresses of a connection as seen from one end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Endpoints {
     pub(super) own: SocketAddr,
     other: SocketAddr,
-    /// Where the process listens at its own address as long as it lives; 0 = it does not.
+    /// The bus port that the process keeps open on its local address, or 0 if there is none.
     port: u16,
 }
 
 impl Endpoints {
-    /// Of a process that listens at `listens`.
+    /// Returns the endpoints of `stream` for a process that listens on `listen_addrs`.
     pub(super) fn of(stream: &TcpStream, listens: &[SocketAddr]) -> io::Result<Endpoints> {
         let own = canonical(stream.local_addr()?);
         let is_there = |at: &&SocketAddr| {
@@ -61,7 +63,7 @@ impl Endpoints {
         })
     }
 
-    /// As it travels.
+    /// Encodes the endpoints as a frame.
     pub(super) fn frame(self) -> Frame {
         let Endpoints { own, other, port } = self;
         Frame {
@@ -71,7 +73,7 @@ impl Endpoints {
         }
     }
 
-    /// None = it is something that this version does not know.
+    /// Parses a frame body. Returns `None` for an unknown format.
     pub(super) fn from_text(text: &[u8]) -> Option<Endpoints> {
         let mut words = std::str::from_utf8(text).ok()?.split(' ');
         Some(Endpoints {
@@ -81,7 +83,7 @@ impl Endpoints {
         })
     }
 
-    /// Where the process at the other end listens, which sees `theirs`, if nothing is between the two.
+    /// Returns the peer's listening address if its view of the connection, `theirs`, shows no proxy or NAT in between.
     pub(super) fn place_of(self, theirs: Endpoints) -> Option<SocketAddr> {
         let is_direct = (theirs.own, theirs.other) == (self.other, self.own);
         let place = SocketAddr::new(self.other.ip(), theirs.port);
@@ -89,20 +91,20 @@ impl Endpoints {
     }
 }
 
-/// Addresses of IPv4 have two forms.
+/// Converts an IPv4-mapped IPv6 address to IPv4.
 fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// A connection that carries nothing.
+/// An idle connection that detects a process exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Watch {
     pub(super) peer: NodeId,
-    /// Where the process listens that this node watches; none = it is the other one that watches.
+    /// The listening address of the watched process, or `None` if the peer is watching this node.
     pub(super) place: Option<SocketAddr>,
 }
 
-/// The process at the other end of a link listens there, and nothing is between. Sent by the link.
+/// The peer is directly reachable and listens on `addr`. Sent by its link.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Found {
@@ -110,7 +112,7 @@ pub(super) struct Found {
     pub(super) place: SocketAddr,
 }
 
-/// The connection that a link has accepted is to carry nothing. Sent by the link.
+/// An inbound connection is a watch connection. Sent by its link.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Watched {
@@ -138,7 +140,7 @@ impl BusActor {
         }
     }
 
-    /// A connection that carries nothing is over.
+    /// Handles a closed watch connection: schedules a replacement and, after a clean close, probes the peer's port.
     pub(super) fn watch_is_over(&self, watch: Watch, why: &LinkError, ctx: &mut Context<BusActor>) {
         let Watch { peer, place } = watch;
         if let Some(place) = place {
@@ -168,11 +170,12 @@ impl BusActor {
         ctx.spawn(asking);
     }
 
-    /// What it has said is heard before others are told. Its links may seem to be up for a moment longer.
+    /// Reports a process exit. Links that are still open are closed first, so that no frame is delivered after the
+    /// report.
     fn process_has_ended(&mut self, peer: NodeId, since: Instant) {
         let is_later = |link: &Link| link.up.is_some_and(|(_, up)| up > since);
         if self.links_to(peer).any(is_later) {
-            // Another process of that node is here already.
+            // The node has already restarted and reconnected.
             return;
         }
         if self.links_to(peer).next().is_none() {
@@ -199,7 +202,7 @@ impl Handler<Found> for BusActor {
 impl Handler<Watched> for BusActor {
     type Result = ();
 
-    /// One is enough for each node.
+    /// Keeps only the latest inbound watch connection from each peer.
     fn handle(&mut self, Watched { link, peer }: Watched, _: &mut Context<Self>) {
         for (earlier, _) in self.watches(peer, false) {
             if let Some(earlier) = self.links.get(&earlier) {
@@ -212,15 +215,15 @@ impl Handler<Watched> for BusActor {
     }
 }
 
-/// Whether nobody listens `at` this address any more.
+/// Returns whether connections to `at` are refused.
 pub(super) async fn is_free(at: SocketAddr, from: Option<IpAddr>) -> bool {
     let asking = async {
         loop {
             match connect_to(at, from).await {
-                // A host lets others connect until it comes to that socket of the process, and resets them then.
+                // Connections succeed until the kernel closes the exiting process's listener, which resets them.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {}
                 Err(error) => return error.kind() == io::ErrorKind::ConnectionRefused,
-                // Whoever lives says who it is.
+                // A live process sends a greeting.
                 Ok(mut stream) => {
                     if stream.read(&mut [0]).await.is_ok_and(|count| count > 0) {
                         return false;

@@ -1,4 +1,4 @@
-//! What a node shows of its cluster, from what the machine, the failure detector and the parameters say.
+//! Builds the published cluster view from the state machine, the failure detector's observations and the parameters.
 
 use std::sync::Arc;
 
@@ -8,10 +8,10 @@ use almandine_cluster::topology::{AckMode, Shard, Topology};
 use almandine_cluster::view::{Coverage, Preferred, Standing, View, WhenDown};
 use almandine_engine::cluster::{ClusterView, Heard};
 
-/// Voters that need each other: with fewer no majority can be lost.
+/// With fewer voters than this, the node never reports itself as being in a minority.
 const QUORUM_FROM: usize = 3;
 
-/// `topology` = that of `machine`.
+/// Builds the view. `topology` must be the current topology of `machine`.
 pub(super) fn of(
     machine: &Machine,
     topology: Arc<Topology>,
@@ -21,7 +21,7 @@ pub(super) fn of(
     let myself = machine.identity().node;
     let preferred = preferred(params);
     let voters = machine.voters();
-    // The cluster that Redis has left does not go on before its nodes are there.
+    // A cluster imported from Redis is down until its other nodes have joined.
     let is_out = machine.awaits().is_some();
     let may_decide = voters.voters.len() < QUORUM_FROM || heard.hears_majority;
     let standing = match may_decide && !is_out {
@@ -50,7 +50,7 @@ pub(super) fn of(
     let in_sync = own
         .map(|shard| &shard.in_sync - &heard.lagging)
         .unwrap_or_default();
-    // The primary is one of them.
+    // The count includes the primary.
     let in_sync_count = own.filter(is_durable).map(|_| in_sync.len() + 1);
     ClusterView {
         in_sync,

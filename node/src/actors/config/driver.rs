@@ -1,12 +1,12 @@
-//! The node's part in its cluster, carried out: events go into the machine, its effects are done in their order.
+//! Feeds events to the cluster state machine and carries out its effects in order.
 //!
 //! ```text
-//!   ticks, requests, frames of the bus ──▶ Machine ──▶ Persist ──▶ VaultActor ── Persisted ──┐
-//!                                           ▲                                              │
-//!                                           └──────────────────────────────────────────────┘
-//!                                        effects: Send, Dial ──▶ BusActor
-//!                                                 Changed ──▶ view, links, BecomePrimary / FollowPrimary
-//!                                                 Answer ──▶ Decided
+//!   ticks, requests, bus frames ──▶ Machine ──▶ Persist ──▶ MetaStoreActor ── Persisted ──┐
+//!                                     ▲                                                   │
+//!                                     └───────────────────────────────────────────────────┘
+//!                                  effects: Send, Dial ──▶ BusActor
+//!                                           Changed ──▶ view, links, BecomePrimary / FollowPrimary
+//!                                           Reply ──▶ ClusterReply
 //! ```
 
 mod announcements;
@@ -65,16 +65,17 @@ use crate::actors::shard::messages::Decided;
 use crate::actors::vault::VaultActor;
 use crate::actors::vault::messages::Commit;
 
-/// How long one [`Event::Tick`] stands for.
+/// The duration of one [`Event::Tick`].
 pub(super) const TICK: Duration = Duration::from_millis(TICK_MS);
-/// How long clients of a new primary wait for it at most.
+/// The longest that writes are paused while a newly promoted primary waits for its lease.
 const ACCESSION_MS: i64 = 1000;
-/// Ticks that are caught up with: a process that stood still for longer has not lived through that time.
+/// Maximum number of missed ticks to replay. After a longer stall the rest are dropped, because the process could not
+/// observe its peers in that time.
 const CATCH_UP: u32 = 4;
 /// Ticks without a Raft leader after which the node logs a warning (10 s).
 const QUORUM_WARNING: u32 = 400;
 
-/// See the module.
+/// Connects the cluster state machine to the rest of the node.
 pub(super) struct ClusterDriver {
     node: Arc<Node>,
     me: Addr<ConfigActor>,
@@ -83,20 +84,20 @@ pub(super) struct ClusterDriver {
     detector: Addr<FailureDetectorActor>,
     links: Links,
     requests: PendingRequests,
-    /// Once it has read its files.
+    /// Set once the shard has loaded its data.
     shard: Option<Addr<ShardActor>>,
-    /// What the shard was told last.
+    /// The role last sent to the shard.
     part: Option<Part>,
-    /// Requests wait for the first role.
+    /// Whether client requests are still waiting for the initial role.
     is_starting: bool,
     deciders: Option<VoterStatus>,
     /// Ticks since this node last knew a Raft leader.
     leaderless: u32,
-    /// Whom the failure detector does not hear.
+    /// Peers that the failure detector does not consider reachable.
     silent: BTreeSet<NodeId>,
     myself: NodeId,
     cluster: ClusterId,
-    /// The machine's, for all who look at it.
+    /// A shareable copy of the state machine's topology.
     topology: Arc<Topology>,
     bootstrap: Bootstrap,
     /// The seeds that the node waits for, as last logged; `None` if it does not wait.
@@ -105,14 +106,14 @@ pub(super) struct ClusterDriver {
     moving: Moving,
     seed_failures: SeedFailures,
     switchover: Switchover,
-    /// Clients that are to go elsewhere.
+    /// Set after a demotion, until the clients have been disconnected.
     deposed: Option<Deposed>,
     waiting: Waiting,
     notices: Notices,
     ticked: Instant,
 }
 
-/// Whose word counts.
+/// The Raft leader and voters, as last logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct VoterStatus {
     generation: Generation,
@@ -162,12 +163,12 @@ impl ClusterDriver {
         }
     }
 
-    /// Nothing here happens without a cluster.
+    /// Returns the cluster state shared with other threads, which exists whenever a driver does.
     fn shared(&self) -> Option<&Cluster> {
         self.node.cluster.as_ref()
     }
 
-    /// The shard has read its files: from now on it is told what it is.
+    /// Starts assigning roles to a shard that has loaded its data.
     pub(super) fn meet_shard(&mut self, shard: Addr<ShardActor>) {
         self.shard = Some(shard);
         self.publish_seed_wait();
@@ -229,7 +230,7 @@ impl ClusterDriver {
         self.tell_part();
     }
 
-    /// Others may be nodes from now on.
+    /// Updates the rules for authenticating peers on the bus.
     pub(super) fn admit(&self, access: Access) {
         self.links.bus().do_send(Admit(access));
     }
@@ -312,7 +313,7 @@ impl ClusterDriver {
         self.announce(&[node]);
     }
 
-    /// Who asks this node sees it. None = the link is gone, else whether we have made it.
+    /// Publishes a link's state for the CLUSTER commands. `is_outbound` is `None` if the link has closed.
     fn note_link(&self, peer: NodeId, is_dialled: Option<bool>) {
         let Some(cluster) = self.shared() else {
             return;
@@ -333,7 +334,7 @@ impl ClusterDriver {
         }));
     }
 
-    /// CLUSTER INFO counts what has come and gone, by kind.
+    /// Counts a sent or received message by type, for CLUSTER INFO.
     fn count(&self, body: &Body, is_sent: bool) {
         if let Some(cluster) = self.shared() {
             let direction = if is_sent {
@@ -396,7 +397,7 @@ impl ClusterDriver {
         }
     }
 
-    /// Does what the machine wants, and what follows from that.
+    /// Steps the state machine and carries out the resulting effects.
     fn handle(&mut self, event: Event) {
         let effects = self.machine.handle(event);
         self.carry_out(effects);
@@ -432,7 +433,7 @@ impl ClusterDriver {
                 }
                 Effect::Changed => has_changed = true,
                 Effect::Answer { client, outcome } => {
-                    // Whoever is told sees it, too.
+                    // Publish the change first, so that the client can read it as soon as it has the reply.
                     if std::mem::take(&mut has_changed) {
                         self.change();
                     }
@@ -462,14 +463,14 @@ impl ClusterDriver {
         }
     }
 
-    /// The machine wants this first; links are made to those whom the node remembers.
+    /// Carries out the state machine's initial effects and connects to the known members.
     pub(super) fn begin(&mut self, effects: Vec<Effect>) {
         self.carry_out(effects);
         self.change();
         self.announce(&[]);
     }
 
-    /// Who decides is another one: operators look for this.
+    /// Logs a change of the Raft leader or voters.
     fn note_voters(&mut self) {
         let Voters {
             generation,
@@ -515,7 +516,7 @@ impl ClusterDriver {
         }
     }
 
-    /// The topology, the identity or who leads is another one.
+    /// Propagates a change of the topology, this node's identity or the Raft leader.
     fn change(&mut self) {
         let identity = self.machine.identity();
         if self.myself != identity.node {
@@ -545,7 +546,7 @@ impl ClusterDriver {
         self.postpone_copy();
     }
 
-    /// A replica that is named as the primary may act when the voters have confirmed it, which takes a moment.
+    /// Pauses writes on a replica that has just been promoted, because the voters have yet to grant its lease.
     fn keep_clients_waiting(&self) {
         let leads = self.topology.leads(self.myself);
         if leads && matches!(self.part, Some(Part::Replica(_))) {
@@ -566,7 +567,7 @@ impl ClusterDriver {
     }
 }
 
-/// As it travels.
+/// Encodes a frame for the bus.
 fn parcel(frame: &Frame) -> Parcel {
     let kind = match frame.body {
         Body::Ask(_)

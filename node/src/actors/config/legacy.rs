@@ -1,5 +1,5 @@
-//! The `nodes.conf` that a node of Redis or Valkey has left in the directory. What it says is taken over, or the node does not
-//! start; the file itself is never lost.
+//! Imports the `nodes.conf` of a Redis or Valkey node. If it cannot be imported, the node does not start. The original
+//! file is always preserved.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read};
@@ -9,15 +9,15 @@ use almandine_cluster::nodes_conf::{self, Found, NodesConf};
 use almandine_storage::vault::export;
 use tracing::info;
 
-/// Bytes of the longest file that is read; that of a thousand nodes has two hundred thousand. It must fit into a frame of the bus.
+/// Maximum file size. It must fit in a bus frame; a file with a thousand nodes is about 200 KB.
 const BYTES_MAX: u64 = 2 << 20;
-/// Ends the name of the copy that stays when the file is taken over.
+/// The suffix of the backup that is made on import.
 const KEPT: &str = "redis";
 
-/// What the file at `path` says, if a server of others has written it. The file stays as it is; there is a copy beside it.
+/// Parses and backs up the file at `path` if Redis or Valkey wrote it. The file itself is unchanged.
 ///
 /// # Errors
-/// It cannot be read, or that server still runs.
+/// Fails if the file cannot be read or its server is still running.
 pub(super) fn find(path: &Path) -> Result<Option<NodesConf>, String> {
     let found = read(path).map_err(|why| {
         let path = path.display();
@@ -51,7 +51,7 @@ fn read(path: &Path) -> Result<Option<(NodesConf, String)>, String> {
         Found::Foreign(conf) => conf,
         Found::Nothing | Found::Copy => return Ok(None),
     };
-    // Redis holds it as long as it runs.
+    // Redis holds a lock on the file while it runs.
     match file.try_lock_shared() {
         Ok(()) => Ok(Some((conf, text))),
         Err(TryLockError::WouldBlock) => {
@@ -61,12 +61,14 @@ fn read(path: &Path) -> Result<Option<(NodesConf, String)>, String> {
     }
 }
 
-/// Sets the file at `path` aside unless it has this program's mark. `epoch` is the highest epoch in the node's own Raft log.
+/// Moves the file at `path` aside unless it has Almandine's marker. `epoch` is the highest epoch in the node's own Raft
+/// log.
 ///
-/// The first release wrote no mark, so its file looks like that of Redis 7.0. Only the epoch tells whether Redis has run here since.
+/// The first release wrote no marker, so its file looks like that of Redis 7.0. Only the epoch shows whether Redis has
+/// run here since.
 ///
 /// # Errors
-/// Another server was started here since, and knows of later changes.
+/// Fails if another server has run in this directory and recorded a later epoch.
 pub(super) fn retire(path: &Path, epoch: u64, stamp: &str) -> Result<(), String> {
     if let Ok(Some((conf, _))) = read(path)
         && conf.current_epoch > epoch
@@ -82,7 +84,7 @@ pub(super) fn retire(path: &Path, epoch: u64, stamp: &str) -> Result<(), String>
     set_aside(path, stamp)
 }
 
-/// Gives a file another name, if it is there and none of ours: a new one takes its place. `stamp` tells the names apart.
+/// Renames a file that Almandine did not export, so that it is not overwritten. `stamp` makes the new name unique.
 pub(super) fn set_aside(path: &Path, stamp: &str) -> Result<(), String> {
     let text = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

@@ -1,4 +1,4 @@
-//! To whom this node keeps links, and what waits for one.
+//! Chooses the peers that this node keeps bus links to, and holds the messages of pending meets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -11,9 +11,9 @@ use almandine_cluster::topology::{Address, Topology};
 use crate::actors::bus::BusActor;
 use crate::actors::bus::messages::{DialOnce, Forget, KeepLink, Meet, Parcel, Release};
 
-/// Ticks for which a link to somebody is kept who is no member, after the last word to it (30 s).
+/// Ticks after the last message before an on-demand link is closed (30 s).
 const CALL: u32 = 1200;
-/// Addresses that are dialled at a time to meet whoever is there.
+/// Maximum number of concurrent meet attempts.
 const MEETINGS_MAX: usize = 1024;
 
 /// The first connection to a peer.
@@ -35,18 +35,18 @@ impl Connection {
     }
 }
 
-/// See the module.
+/// The driver's view of the bus links.
 pub(super) struct Links {
     bus: Addr<BusActor>,
-    /// Where they are who have a link to this node.
+    /// The connected peers.
     places: BTreeMap<NodeId, Connection>,
-    /// Where the bus of these is, as they say themselves.
+    /// The bus addresses that connected peers have announced.
     reached: BTreeMap<NodeId, SocketAddr>,
-    /// Members, by where they are kept.
+    /// The members that get a permanent link, with their addresses.
     kept: BTreeMap<NodeId, String>,
-    /// Others to whom something was sent, by the ticks since then.
+    /// Other nodes that a message was sent to, with the ticks since the last one.
     called: BTreeMap<NodeId, u32>,
-    /// What is said to whoever is there; none = only members are looked for.
+    /// The message to send once each address is reached, or `None` if it is only probed for members.
     meetings: BTreeMap<String, Option<Parcel>>,
 }
 
@@ -76,7 +76,7 @@ impl Links {
             .is_some_and(|it| it.release == Release::Earlier)
     }
 
-    /// This node's address, given that `peer` sees it at `seen`.
+    /// Returns this node's address, given that `peer` sees it at `seen`.
     pub(super) fn own_ip(&self, peer: NodeId, seen: IpAddr) -> IpAddr {
         self.places.get(&peer).map_or(seen, |it| it.own_ip(seen))
     }
@@ -86,17 +86,17 @@ impl Links {
         self.reached.remove(&peer);
     }
 
-    /// Whether there is no link to somebody who is kept.
+    /// Returns whether any permanent link is down.
     pub(super) fn lacks_one(&self) -> bool {
         self.kept.keys().any(|node| !self.places.contains_key(node))
     }
 
-    /// To whom there are links.
+    /// Returns the connected peers.
     pub(super) fn linked(&self) -> Vec<NodeId> {
         self.places.keys().copied().collect()
     }
 
-    /// A node with a link says how it is reached; whether that is news.
+    /// Records the address that a connected peer has announced. Returns whether it has changed.
     pub(super) fn note_address(&mut self, peer: NodeId, address: &Address) -> bool {
         let Some(seen) = self.address_of(peer) else {
             return false;
@@ -105,7 +105,7 @@ impl Links {
         self.reached.insert(peer, reached) != Some(reached)
     }
 
-    /// Members with a link who are elsewhere than the topology says.
+    /// Returns the connected members whose address differs from the one in the topology.
     pub(super) fn moved(&self, topology: &Topology) -> Vec<(NodeId, SocketAddr)> {
         let is_known = |node: NodeId, reached: &SocketAddr| {
             let member = topology.member(node);
@@ -116,7 +116,7 @@ impl Links {
         moved.map(|(&node, &reached)| (node, reached)).collect()
     }
 
-    /// A member may be there now.
+    /// Dials a disconnected member at a possible new address.
     pub(super) fn look_for(&self, node: NodeId, address: SocketAddr) {
         if !self.places.contains_key(&node) {
             self.bus.do_send(DialOnce {
@@ -130,8 +130,8 @@ impl Links {
         self.places.get(&peer).map(|it| it.remote)
     }
 
-    /// Voters are kept by all, and they keep all: so a node that does not vote costs the others nothing but its voters. The
-    /// members of a shard keep each other.
+    /// Updates the set of permanent links. Voters connect to every member, and the members of a shard connect to each
+    /// other. A learner therefore adds no links to learners of other shards.
     pub(super) fn keep(&mut self, machine: &Machine) {
         let topology = machine.topology();
         let myself = machine.identity().node;
@@ -183,7 +183,7 @@ impl Links {
         self.meet(SocketAddr::new(ip, bus_port).to_string(), Some(parcel));
     }
 
-    /// A member may be there, whichever.
+    /// Dials an address to find out whether any member is there.
     pub(super) fn seek(&mut self, address: SocketAddr) {
         let is_found = self.reached.values().any(|reached| *reached == address);
         let address = address.to_string();
@@ -197,13 +197,13 @@ impl Links {
             return;
         }
         let is_new = self.meetings.insert(address.clone(), parcel).is_none();
-        // An attempt that is under way takes the newest words.
+        // An attempt that is already in progress will send the newest payload.
         if is_new {
             self.bus.do_send(Meet { address });
         }
     }
 
-    /// A node has answered at `address`. If it is a seed outside this cluster, it is sent `invitation`.
+    /// Handles a node that was reached at `address`. A seed outside this cluster is sent `invitation`.
     pub(super) fn met(
         &mut self,
         peer: NodeId,
@@ -214,7 +214,7 @@ impl Links {
         match self.meetings.remove(address) {
             Some(Some(parcel)) => self.bus.do_send(parcel.to(peer.bytes())),
             Some(None) if is_ours && self.kept.contains_key(&peer) => {}
-            // Who is no member as far as this node knows may be one all the same, and say so.
+            // The peer may be a member that this node does not know of yet, so give it time to announce itself.
             Some(None) if is_ours => {
                 self.called.insert(peer, 0);
             }
@@ -233,7 +233,7 @@ impl Links {
         self.meetings.remove(address);
     }
 
-    /// Once a tick: links to those who are no members end when nothing was said for long.
+    /// Closes idle on-demand links. Called once per tick.
     pub(super) fn tidy(&mut self) {
         self.called.values_mut().for_each(|age| *age += 1);
         let bus = &self.bus;
@@ -247,7 +247,7 @@ impl Links {
     }
 }
 
-/// As the bus dials it; none if it is not known.
+/// Returns the bus address as `ip:port`, or `None` if the IP is unknown.
 fn place(address: &Address) -> Option<String> {
     Some(SocketAddr::new(address.ip?, address.bus_port).to_string())
 }

@@ -1,4 +1,4 @@
-//! What a node of a cluster begins with: its vault, what it remembers, the sockets of its bus.
+//! Cluster startup: opens the metadata store, recovers the state machine and binds the bus sockets.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,22 +18,22 @@ use tracing::info;
 use super::{cluster_view, legacy};
 use crate::actors::listener;
 
-/// See the module. Nobody has heard of the node yet.
+/// The cluster state of a node that has not contacted any peer yet.
 #[derive(Debug)]
 pub struct Membership {
     pub(super) vault: Vault,
     pub(super) machine: Machine,
-    /// What the machine wants done first.
+    /// The state machine's initial effects.
     pub(super) effects: Vec<Effect>,
     pub(super) sockets: Vec<TcpListener>,
 }
 
 impl Membership {
-    /// Opens the vault and goes on where it ends, or founds a cluster of one; binds the bus. None if the node is to stand
-    /// alone. `seed` decides the random choices of the machine.
+    /// Binds the bus and recovers the state machine from the metadata store, or creates a single-node cluster. Returns
+    /// `None` for a standalone node. `seed` seeds the state machine's RNG.
     ///
     /// # Errors
-    /// Why this node cannot take part: another process has the vault, it is damaged, a socket cannot be bound.
+    /// Fails if the metadata store is locked, corrupt or inconsistent with the parameters, or a socket cannot be bound.
     pub fn open(params: &Params, seed: u64) -> Result<Option<Membership>, String> {
         if !params.has_peers() {
             return Ok(None);
@@ -87,20 +87,22 @@ impl Membership {
         }))
     }
 
-    /// Whether this node was never started before.
+    /// Returns whether this is the node's first start.
     pub fn is_new(&self) -> bool {
         self.machine.identity().start == 1
     }
 
-    /// The cluster as the node remembers it.
+    /// Returns the cluster view of the recovered state.
     pub fn cluster_view(&self, params: &Params) -> ClusterView {
         let topology = Arc::new(self.machine.topology().clone());
         cluster_view::of(&self.machine, topology, params, &Default::default())
     }
 }
 
-/// A recovered machine shows its last snapshot, in which a founder may still be alone, and applies the log behind it only when its first
-/// writes are durable. They are made here, before anybody looks at the topology. Returns the other effects.
+/// Persists the state machine's initial writes synchronously and returns the remaining effects.
+///
+/// A recovered state machine exposes its last snapshot, in which the founder may be the only member, and applies the
+/// rest of the log only once these writes are durable. That must happen before the topology is read.
 fn replay(
     machine: &mut Machine,
     effects: Vec<Effect>,
@@ -119,7 +121,7 @@ fn replay(
     Ok(others)
 }
 
-/// A node that remembers nothing: it goes on in the cluster that another server has left here, or is a cluster of one.
+/// Creates the state machine for an empty metadata store, by importing `nodes.conf` or founding a single-node cluster.
 fn begin(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), String> {
     let founder = Founder {
         node: new_node().map_err(|error| format!("no random bytes: {error}"))?,
@@ -153,14 +155,14 @@ fn begin(params: &Params, seed: u64) -> Result<(Machine, Vec<Effect>), String> {
     }
 }
 
-/// The replication group that the node is to be of; none = a cluster.
+/// Returns the configured replication group, or `None` in cluster mode.
 fn group(params: &Params) -> Option<&str> {
     params
         .is_in_group()
         .then_some(params.replication_group.as_str())
 }
 
-/// What a new cluster is to be; none = CLUSTER commands say it.
+/// Returns the layout of a cluster that forms automatically, or `None` if it is built with CLUSTER commands.
 fn layout(params: &Params) -> Option<Layout> {
     let layout = Layout {
         primaries: params.cluster_primaries,
@@ -169,12 +171,12 @@ fn layout(params: &Params) -> Option<Layout> {
     (layout.primaries > 0).then_some(layout)
 }
 
-/// The copy of the cluster's state for people.
+/// Returns the path of `cluster-config-file`.
 pub(super) fn copy_file(params: &Params) -> PathBuf {
     Path::new(&params.dir).join(&params.cluster_config_file)
 }
 
-/// Where the vault is: beside the copy for people.
+/// Returns the directory of the metadata store, next to `cluster-config-file`.
 fn vault_dir(params: &Params) -> PathBuf {
     copy_file(params).with_extension("db")
 }
@@ -193,7 +195,7 @@ fn set_aside(dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// An error with its cause.
+/// Formats an error with its source.
 fn told(error: &vault::VaultError) -> String {
     match std::error::Error::source(error) {
         Some(cause) => format!("{error}: {cause}"),
@@ -207,7 +209,7 @@ fn new_node() -> Result<NodeId, io::Error> {
     Ok(NodeId::new(bytes))
 }
 
-/// How others reach this node. Its IP is not known before somebody has said it, unless the operator has.
+/// Returns the address to announce. Unless the IP is configured, it is unknown until a peer reports it.
 pub(super) fn address(params: &Params) -> Address {
     let or = |announced: u16, own: u16| match announced {
         0 => own,

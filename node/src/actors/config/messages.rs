@@ -1,4 +1,4 @@
-//! What the `ConfigActor` is told.
+//! Messages that `ConfigActor` accepts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -30,30 +30,30 @@ impl ParametersChanged {
     }
 }
 
-/// A command wants the cluster changed. Sent by the shard that runs it; answered by
-/// [`Decided`](crate::actors::shard::messages::Decided) when the outcome is known.
+/// A command requests a cluster change. Sent by its shard, which receives a
+/// [`ClusterReply`](crate::actors::shard::messages::ClusterReply) with the result.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct ChangeCluster(pub ClusterRequest);
 
-/// A client has said FAILOVER to the primary of a replication group. Sent by the shard that ran it.
+/// A client has run FAILOVER on the primary of a replication group. Sent by the shard.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct SwitchPrimary(pub Switch);
 
-/// The shard has read its files, and is to be told what it is. Sent by `NodeActor`.
+/// The shard has loaded its data and is ready for a role. Sent by `NodeActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct ShardRecovered(pub Addr<ShardActor>);
 
-/// What the look-up of `cluster-seeds` has come to. Sent by the actor itself.
+/// The result of resolving `cluster-seeds`. Sent by the actor to itself.
 #[derive(Debug, Clone, Default, Message)]
 #[rtype(result = "()")]
 pub(super) struct SeedsFound {
     /// The bus addresses of each seed.
     pub(super) addresses: BTreeMap<String, Vec<SocketAddr>>,
-    /// Those that name this node's client port on the loopback interface.
+    /// The bus addresses of seeds that name this node's client port on the loopback interface.
     pub(super) own: Vec<SocketAddr>,
-    /// Seeds that cannot be looked up, and why.
+    /// Seeds that could not be resolved, with their errors.
     pub(super) unknown: BTreeMap<String, String>,
 }

@@ -1,18 +1,21 @@
-//! What the node is: its parameters, and its part in a cluster. Started by `NodeActor` on an arbiter of its own, which runs no
-//! commands; carries out what a change of parameters means outside of the shards, which read the published parameters at
-//! every batch.
+//! The control plane actor: applies parameter changes and runs the cluster state machine.
+//!
+//! `NodeActor` starts `ConfigActor` on a dedicated thread that runs no commands. In a cluster or replication group it
+//! owns the state machine and starts the metadata store, the bus, the failure detector and, with slots, pub/sub. It
+//! accepts the messages in `messages.rs`, reports from those actors, `WritesPaused` and `PrepareShutdown`. If it stops,
+//! the process exits. Shards need no notice of parameter changes: they read the published parameters for every batch.
 //!
 //! ```text
-//!   messages.rs ──▶ mod.rs ──▶ driver.rs   runs the machine of the cluster and does what it says
-//!                                 │     ├── part.rs        what the shard is told to be
-//!                                 │     ├── watching.rs    what passes between it and the failure detector
-//!                                 │     ├── bootstrap.rs   how a new node joins others
-//!                                 │     └── switching.rs   FAILOVER in a group, and the clients of a primary that was
-//!                                 ├── membership.rs   what it begins with
-//!                                 │     └── legacy.rs      the cluster that Redis has left here
-//!                                 ├── requests.rs     what clients want of it
-//!                                 ├── links.rs        to whom there are links
-//!                                 └── cluster_view.rs what all threads see of it
+//!   messages.rs ──▶ mod.rs ──▶ driver.rs   steps the state machine and carries out its effects
+//!                                 │     ├── role.rs        assigns the shard's replication role
+//!                                 │     ├── detector.rs    exchanges messages with the failure detector
+//!                                 │     ├── bootstrap.rs   joins a new node to its peers
+//!                                 │     └── failover.rs    FAILOVER in a group; clients of a demoted primary
+//!                                 ├── membership.rs   loads the cluster state at startup
+//!                                 │     └── legacy.rs      imports a nodes.conf written by Redis
+//!                                 ├── requests.rs     pending CLUSTER commands
+//!                                 ├── links.rs        chooses the peers to connect to
+//!                                 └── cluster_view.rs the view published to all threads
 //! ```
 //!
 //! Architecture invariant: the role of the node changes only by the messages that driver.rs sends to the shard.
@@ -60,30 +63,30 @@ use super::vault::messages::Persisted;
 use crate::actors::failure_detector::messages::DetectorReport;
 use crate::actors::shard::messages::WritesPaused;
 
-/// Mailbox; bounds `send` only.
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 4096;
 
-/// See the module.
+/// Applies parameter changes and drives the cluster state machine.
 pub struct ConfigActor {
     node: Arc<Node>,
     gates: Arc<Gates>,
     handshakes: Handshakes,
     detector: DetectorAddress,
     pubsub: PubSubAddress,
-    /// Until it is started.
+    /// Taken when the actor starts.
     membership: Option<Membership>,
     driver: Option<ClusterDriver>,
     vault: Option<Arbiter>,
-    /// Whether the node was started as one of a cluster that has others on other machines.
+    /// Whether the cluster had members on other hosts at startup.
     knows_others: bool,
-    /// Seeds that could not be looked up the last time.
+    /// Seeds whose last DNS lookup failed.
     unknown_seeds: BTreeSet<String>,
     parent: Recipient<ChildExited>,
     _exit_guard: ExitGuard,
 }
 
 impl ConfigActor {
-    /// Watches over the parameters of `node`, and over its part in the cluster if it has one.
+    /// Creates the actor. `membership` is `None` for a standalone node.
     pub fn new(
         node: Arc<Node>,
         gates: Arc<Gates>,
@@ -115,7 +118,8 @@ impl ConfigActor {
         }
     }
 
-    /// The disk has a thread of its own; the links share this one.
+    /// Starts the cluster actors. The metadata store gets a dedicated thread; the bus and failure detector share this
+    /// one.
     fn take_part(&mut self, membership: Membership, ctx: &mut Context<Self>) {
         let Membership {
             vault,
@@ -195,7 +199,8 @@ impl ConfigActor {
         Access::of(&self.node.params(), self.knows_others)
     }
 
-    /// A cluster of several machines without a secret was let run so, and goes on.
+    /// Checks for members on other hosts. An existing multi-host cluster without a secret keeps running, with a
+    /// warning.
     fn look_who_is_known(&mut self, machine: &Machine) {
         let (members, myself) = (machine.topology().members(), machine.identity().node);
         let others = members.iter().filter(|(node, _)| **node != myself);
@@ -216,7 +221,8 @@ impl ConfigActor {
         }
     }
 
-    /// Some must know whether they have keys before they meet others.
+    /// Resolves `cluster-seeds` if peers are missing. Some nodes must first load their data to learn whether they have
+    /// keys.
     fn look_for_others(&self, me: Addr<Self>) {
         let seeds = self.node.params().cluster_seeds.clone();
         if seeds.is_empty()
@@ -232,7 +238,7 @@ impl ConfigActor {
     }
 }
 
-/// Tools set parameters that do nothing here; the operator shall know.
+/// Warns about a parameter that is accepted only for compatibility with Redis tools.
 fn warn_if_inert(name: &str) {
     if let Some((param, _)) = Params::find(name.as_bytes())
         && let Effect::Inert(why) = param.effect
@@ -275,7 +281,7 @@ impl Handler<ParametersChanged> for ConfigActor {
         let access = self.access();
         self.with_driver(|driver| driver.admit(access));
         self.with_driver(ClusterDriver::reconfigure);
-        // Files may begin, end, or be made durable in another way.
+        // Persistence may have been enabled or disabled, or the fsync policy changed.
         self.node.orders.give(Order::Files(FileOrder::Reconfigure));
     }
 }
@@ -347,7 +353,8 @@ impl Handler<SeedsFound> for ConfigActor {
     type Result = ();
 
     fn handle(&mut self, found: SeedsFound, _: &mut Context<Self>) {
-        // They are looked up again and again while somebody is missing, whose name may be gone with it.
+        // Log each failure once: lookups repeat while a peer is missing, and its DNS name may have been removed with
+        // it.
         for (seed, error) in &found.unknown {
             if !self.unknown_seeds.contains(seed) {
                 tracing::warn!(error, seed, "a seed of the cluster cannot be looked up");

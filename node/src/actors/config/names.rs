@@ -27,7 +27,7 @@ async fn resolve(name: String) -> io::Result<IpAddr> {
 }
 
 impl ConfigActor {
-    /// Looks up the announced name now and from then on. `has_failed` is the outcome of the previous lookup.
+    /// Resolves the announced name now and periodically. `has_failed` is the result of the previous lookup.
     pub(super) fn resolve_announced_name(&mut self, has_failed: bool, ctx: &mut Context<Self>) {
         let again = |has_failed, ctx: &mut Context<Self>| {
             ctx.run_later(REFRESH, move |me, ctx| {

@@ -1,4 +1,4 @@
-//! What clients want of the cluster, until it is done: the machine answers each order by a number of ours.
+//! Tracks pending cluster commands. Each proposal gets a request ID, which the state machine returns with the result.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,16 +10,16 @@ use almandine_engine::node::orders::ClusterRequest;
 
 use crate::actors::shard::messages::Decided;
 
-/// Who is told of a request.
+/// Where a request is handled.
 #[derive(Debug)]
 pub(super) enum Route {
     Machine(Box<Event>),
-    /// CLUSTER FAILOVER: the failure detector, or the machine.
+    /// CLUSTER FAILOVER, which goes to the failure detector first.
     FailOver {
         client: u64,
         force: Force,
     },
-    /// CLUSTER FAILOVER ABORT: the failure detector.
+    /// CLUSTER FAILOVER ABORT, which goes to the failure detector.
     AbortFailover {
         client: u64,
     },
@@ -31,23 +31,23 @@ impl Route {
     }
 }
 
-/// See the module.
+/// The requests that await a result.
 #[derive(Debug, Default)]
 pub(super) struct PendingRequests {
     number: u64,
-    /// By the number of the order that is under way.
+    /// Keyed by the request ID of the current proposal.
     under_way: BTreeMap<u64, Waiting>,
 }
 
 #[derive(Debug)]
 struct Waiting {
-    /// None = no client waits: the node itself wants it.
+    /// The blocked client's ticket, or `None` for an internal request.
     ticket: Option<u64>,
     rest: VecDeque<Order>,
 }
 
 impl PendingRequests {
-    /// What the machine is told first, or the answer if there is nothing to do.
+    /// Starts a request. Returns its route, or the reply if it completes immediately.
     pub(super) fn begin(&mut self, request: ClusterRequest) -> Result<Route, Decided> {
         let ticket = Some(request.ticket);
         match request.change {
@@ -87,12 +87,13 @@ impl PendingRequests {
         }
     }
 
-    /// The number of something that the node itself wants.
+    /// Allocates a request ID that no client waits for.
     pub(super) fn own(&mut self) -> u64 {
         self.wait(Waiting::last(None))
     }
 
-    /// The machine has answered: what it is told next, or whoever is told now.
+    /// Handles a result. Returns the request's next proposal, the reply for its client, or `None` if no client is
+    /// waiting.
     pub(super) fn go_on(
         &mut self,
         client: u64,

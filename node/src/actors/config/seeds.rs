@@ -1,5 +1,4 @@
-//! `cluster-seeds`: a node that misses others asks for them there, again and again, until they are there. Names are looked up
-//! again, too.
+//! Resolves `cluster-seeds`. While peers are missing, the seeds are periodically resolved and dialled again.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,10 +10,10 @@ use tracing::warn;
 
 use super::messages::SeedsFound;
 
-/// How often.
+/// Interval between attempts to reach the seeds.
 pub(super) const AGAIN: Duration = Duration::from_secs(2);
 
-/// Looks the seeds up. `port` is this node's client port.
+/// Resolves the seeds to bus addresses. `port` is this node's client port.
 pub(super) async fn resolve(seeds: Vec<String>, port: u16) -> SeedsFound {
     let mut found = SeedsFound::default();
     for seed in &seeds {
@@ -40,7 +39,7 @@ pub(super) async fn resolve(seeds: Vec<String>, port: u16) -> SeedsFound {
     found
 }
 
-/// `host:port` or `host:port@bus-port`.
+/// Splits `host:port` or `host:port@bus-port` into the client address and the bus port.
 fn parts(seed: &str) -> (&str, Option<u16>) {
     let (place, bus_port) = seed_parts(seed);
     (place, bus_port.and_then(|port| port.parse().ok()))
@@ -55,7 +54,7 @@ pub(super) struct SeedFailures {
     addresses: BTreeMap<String, Vec<SocketAddr>>,
     /// When each seed first failed, or `None` once that is logged.
     failing: BTreeMap<String, Option<Instant>>,
-    /// The address at which each seed last replied. A name may have others, at which no node listens.
+    /// The address at which each seed last replied. A name may also resolve to addresses where no node listens.
     replied: BTreeMap<String, SocketAddr>,
 }
 

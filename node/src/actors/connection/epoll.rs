@@ -1,6 +1,7 @@
-//! A socket served by epoll that wakes its thread for what is to be read, and for room to write only while a write waits for it.
+//! An epoll socket that is always registered for reading, but for writing only while a write is blocked.
 //!
-//! Unix sockets tell of room whenever the peer reads a reply: whoever listens for that all the time wakes twice a request.
+//! A Unix socket signals writability whenever the peer reads a reply, so a permanent write interest would cost two
+//! wake-ups per request.
 #![expect(
     unsafe_code,
     reason = "descriptors in the event loop; what is received goes into memory that nobody has cleared before"
@@ -15,18 +16,18 @@ use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// See the module.
+/// A client socket driven by the thread's epoll reactor.
 pub(super) struct EpollSocket {
     input: AsyncFd<OwnedFd>,
-    /// A second descriptor of the same socket, while a write waits.
+    /// A duplicate descriptor, registered while a write is blocked.
     output: Option<AsyncFd<OwnedFd>>,
 }
 
 impl EpollSocket {
-    /// Takes a socket over; served by this thread.
+    /// Registers a socket with the current thread's reactor.
     ///
     /// # Errors
-    /// The thread has no event loop, or no room in it.
+    /// Fails if the socket cannot be registered.
     pub(super) fn adopt(socket: OwnedFd) -> io::Result<Self> {
         SockRef::from(&socket).set_nonblocking(true)?;
         Ok(EpollSocket {
@@ -35,18 +36,18 @@ impl EpollSocket {
         })
     }
 
-    /// Reads as much as there is and has room; 0 = the peer has closed.
+    /// Reads into `buf`. Returns 0 at EOF.
     pub(super) fn poll_read(
         &mut self,
         room: &mut [u8],
         task: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         let room: *mut [u8] = room;
-        // SAFETY: the same memory, to which only bytes are written.
+        // SAFETY: the layout is the same, and only initialized bytes are written.
         self.poll_receive(unsafe { &mut *(room as *mut [MaybeUninit<u8>]) }, task)
     }
 
-    /// The same behind what `tail` holds, `most` bytes at most.
+    /// Appends at most `max_len` bytes to `dest`. Returns 0 at EOF.
     pub(super) fn poll_append(
         &mut self,
         tail: &mut Vec<u8>,
@@ -55,7 +56,7 @@ impl EpollSocket {
     ) -> Poll<io::Result<usize>> {
         tail.reserve(most);
         let count = ready!(self.poll_receive(&mut tail.spare_capacity_mut()[..most], task))?;
-        // SAFETY: the system has written so many bytes there.
+        // SAFETY: the kernel has initialized `count` bytes of the spare capacity.
         unsafe { tail.set_len(tail.len() + count) };
         Poll::Ready(Ok(count))
     }
@@ -73,7 +74,7 @@ impl EpollSocket {
             match outcome {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 outcome => {
-                    // There is no more: the next look would cost a system call to find that out.
+                    // A short read has drained the socket, so save the system call that would return `WouldBlock`.
                     if matches!(outcome, Ok(count) if 0 < count && count < room.len()) {
                         ready.clear_ready();
                     }
@@ -83,7 +84,7 @@ impl EpollSocket {
         }
     }
 
-    /// Writes what the system takes at once.
+    /// Writes without blocking.
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         loop {
             match SockRef::from(&self.input).send(bytes) {
@@ -93,12 +94,12 @@ impl EpollSocket {
         }
     }
 
-    /// The same for bytes that stand in several places.
+    /// Writes several slices without blocking.
     pub(super) fn try_write_parts(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         SockRef::from(&self.input).send_vectored(parts)
     }
 
-    /// Writes as soon as there is room.
+    /// Writes once the socket is writable.
     pub(super) fn poll_write(
         &mut self,
         bytes: &[u8],
@@ -124,7 +125,7 @@ impl EpollSocket {
 }
 
 fn listen(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {
-    // SAFETY: the descriptor is owned, and closed only after it has left the event loop.
+    // SAFETY: the descriptor is owned and is closed only after it is deregistered.
     let listening = unsafe { AsyncFd::register_with_interest(socket, interest) };
     listening.map_err(io::Error::from)
 }

@@ -1,4 +1,4 @@
-//! A client that turns out to be a replica: its connection moves to the thread of the links.
+//! Hands the connection of a client that has sent PSYNC over to `ReplicationActor`.
 
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use super::socket::DetachedSocket;
 use super::{ConnectionActor, State};
 
 impl ConnectionActor {
-    /// Hands the socket over with whatever has not been sent or looked at.
+    /// Transfers the socket with its unsent output and unparsed input.
     pub(super) fn hand_over(&mut self, left: io::Result<DetachedSocket>) {
         let (Some(attachment), Some(permit)) = (self.leaves_with.take(), self.permit.take()) else {
             return;

@@ -1,4 +1,4 @@
-//! Replies that wait until the journal is safe.
+//! Replies that are held until the writes they depend on are persisted or replicated.
 
 use std::collections::VecDeque;
 
@@ -8,32 +8,32 @@ use almandine_engine::journal::{Awaited, Journal, Verdict};
 use super::outbox::Chunk;
 use super::uncertain;
 
-/// Where [`HeldReplies::is_full`] begins.
+/// The limits for [`HeldReplies::is_full`].
 const BYTES_MAX: usize = 1 << 20;
 const BATCHES_MAX: usize = 64;
 
-/// See the module. In the order of the requests.
+/// The held replies of one connection, in request order.
 #[derive(Debug, Default)]
 pub(super) struct HeldReplies {
     batches: VecDeque<Batch>,
     bytes: usize,
 }
 
-/// What leaves together, or not at all.
+/// Replies that are released or failed together.
 #[derive(Debug)]
 struct Batch {
     chunks: Vec<Chunk>,
     demand: Demand,
-    /// None = nothing but its turn.
+    /// `None` if the batch waits only for earlier batches.
     awaited: Option<Awaited>,
-    /// By the clock of the gate.
+    /// When the batch was held, on the reply gate's clock.
     since: u64,
 }
 
 /// A batch that no longer waits.
 pub(super) enum Released {
     Safe(Vec<Chunk>),
-    /// It was not confirmed; the error replaces each of its replies.
+    /// The write was not confirmed, so the error replaces each reply.
     Uncertain(Vec<Chunk>, &'static [u8]),
 }
 
@@ -50,28 +50,27 @@ impl Batch {
 }
 
 impl HeldReplies {
-    /// Whether nothing waits.
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
 
-    /// Whether so much waits that nothing more is executed before it has left.
+    /// Returns whether so much is held that the connection must stop executing requests.
     pub(super) fn is_full(&self) -> bool {
         self.bytes > BYTES_MAX || self.batches.len() > BATCHES_MAX
     }
 
-    /// Bytes that wait.
+    /// Returns the number of bytes held.
     pub(super) fn len(&self) -> usize {
         self.bytes
     }
 
-    /// Gives up what waits.
+    /// Discards all held replies.
     pub(super) fn clear(&mut self) {
         *self = HeldReplies::default();
     }
 
-    /// `chunks` may leave when the journal does what `demand` says of `awaited`, and everything before them has left.
+    /// Holds `chunks` until `barrier` has reached `durability` and all earlier batches are released.
     pub(super) fn push(
         &mut self,
         chunks: Vec<Chunk>,
@@ -89,19 +88,20 @@ impl HeldReplies {
         self.batches.push_back(batch);
     }
 
-    /// Whether [`HeldReplies::pop`] would return something but for its age.
+    /// Returns whether [`HeldReplies::pop`] would return a batch, ignoring timeouts.
     pub(super) fn may_go(&self, journal: &Journal) -> bool {
         let first = self.batches.front();
         first.is_some_and(|batch| batch.verdict(journal) != Verdict::Waits)
     }
 
-    /// Whether the next to leave was not confirmed while the node led, so that nobody ever will.
+    /// Returns whether the first batch belongs to an earlier acknowledgement epoch, and so can never be confirmed.
     pub(super) fn is_given_up(&self, journal: &Journal) -> bool {
         let awaited = self.batches.front().and_then(|batch| batch.awaited);
         awaited.is_some_and(|awaited| awaited.ack_epoch != journal.ack_epoch())
     }
 
-    /// Removes the first batch once its fate is known; one that has waited since before `oldest` is uncertain.
+    /// Removes the first batch once its result is known. A batch held since before `oldest` has timed out and is
+    /// uncertain.
     pub(super) fn pop(&mut self, journal: &Journal, oldest: u64) -> Option<Released> {
         let first = self.batches.front()?;
         let verdict = match first.verdict(journal) {

@@ -1,11 +1,11 @@
-//! A long argument on its way. It is read into a block that it begins, so that a command that keeps it keeps the block, and
-//! nobody else waits while a hundred megabytes are copied.
+//! Zero-copy reads of large arguments. The argument is read into the start of a dedicated block, so that a command can
+//! store the block instead of stalling other clients with a large copy.
 //!
 //! ```text
-//!   read          *3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000000\r\n [first bytes]
-//!                 [----------- before ----------------------]
-//!   tail then     [argument ...]                              grows until it is complete
-//!   tail at last  [argument \r\n | before]                     is run; the value is the first part of the block
+//!   first read      *3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000000\r\n [first bytes]
+//!                   [----------- prefix ----------------------]
+//!   while reading   [argument ...]                              grows until it is complete
+//!   when complete   [argument \r\n | prefix]                    executed; the value is the start of the block
 //! ```
 
 use std::io;
@@ -19,40 +19,41 @@ use almandine_protocol::HalfRead;
 use super::scratch::{READ_BUFFER, Scratch};
 use super::{ConnectionActor, State};
 
-/// Arguments from this length on, bytes; also the most that may precede one in its request.
+/// The minimum size of a large argument in bytes, and the maximum size of its prefix.
 pub(super) const LONG: usize = 64 * 1024;
-/// So many of its bytes have come when it gets a block of its own, into which they are copied. Ten thousand who never send more
-/// cost what they have sent.
+/// Bytes of an argument that must arrive before it is moved to a dedicated block, so that stalled clients cost only as
+/// much as they have sent.
 const BEGUN: usize = LONG / 8;
-/// The first read after a long argument, bytes. The next request may be long too, and all that this brings of it is copied.
+/// The size of the first read after a large argument. It is small because the next request may be large too, and the
+/// bytes from this read get copied.
 const FIRST_READ: usize = 1024;
-/// When this part of an argument has come, the rest of it gets its place at once. Until then the place is doubled again and
-/// again: a length that is only announced costs nothing. From then on it costs addresses, and memory only as far as bytes come.
+/// The full size is reserved once one part in this many has arrived. Until then the block doubles, so that merely
+/// declaring a length costs nothing. The reservation takes address space, and memory only as bytes arrive.
 const TRUSTED: usize = 64;
-/// Room for what follows the argument in its request: as a part of its length, and at most so many bytes.
+/// Space for the bytes that follow the argument: a divisor of its length, and a limit in bytes.
 const AFTER: (usize, usize) = (32, 64 * 1024);
 
-/// See the module.
+/// The state of a large argument that is being read.
 pub(super) struct LongArgument {
-    /// What precedes the argument in its request.
+    /// The bytes of the request before the argument.
     before: Vec<u8>,
-    /// Bytes of the argument.
+    /// The declared length of the argument.
     length: usize,
-    /// Whether the client has just sent one as long, so that this one gets its place at once.
+    /// Whether the client has just sent an argument at least as large, so that the full size is reserved immediately.
     is_expected: bool,
-    /// Whether all of it is there, and `before` behind it.
+    /// Whether the argument is complete and `prefix` has been appended to it.
     has_come: bool,
-    /// What was read beyond the argument and is not in the tail yet.
+    /// Bytes read past the argument that are not in the query buffer yet.
     surplus: Vec<u8>,
 }
 
 impl ConnectionActor {
-    /// Whether the tail is the beginning of a long argument, and nothing else.
+    /// Returns whether the query buffer holds just an incomplete large argument.
     pub(super) fn awaits_long(&self) -> bool {
         self.long.as_ref().is_some_and(|long| !long.has_come)
     }
 
-    /// Most bytes of a read that nothing is left over for.
+    /// Returns the size limit for a read when the query buffer is empty.
     #[inline]
     pub(super) fn first_read_max(&self) -> usize {
         match self.last_long {
@@ -61,7 +62,7 @@ impl ConnectionActor {
         }
     }
 
-    /// If the tail ends within a long argument, from now on it begins with it.
+    /// If the query buffer ends inside a large argument, moves that argument to the start of a new block.
     #[inline]
     pub(super) fn begin_long(&mut self) {
         let last_long = std::mem::take(&mut self.last_long);
@@ -84,13 +85,13 @@ impl ConnectionActor {
         }
     }
 
-    /// Appends to the argument what has come of it.
+    /// Reads more of the large argument.
     pub(super) fn read_long(&mut self, task: &mut Task<'_>) -> Poll<io::Result<usize>> {
         let Some(long) = &self.long else {
             return Poll::Pending;
         };
         let complete = long.length + 2;
-        // More is asked for than is missing, so that a short read tells that nothing follows.
+        // Request more than is missing, so that a short read shows that the socket is drained.
         let most = complete + AFTER.1.min(long.length / AFTER.0);
         let room = most + long.before.len();
         let (has, may_have) = (self.tail.len(), self.tail.capacity());
@@ -114,7 +115,7 @@ impl ConnectionActor {
         outcome
     }
 
-    /// Runs the request that the tail begins with, and those behind it.
+    /// Runs the request with the large argument, and any that follow it in the block.
     pub(super) fn execute_long(&mut self, ctx: &mut Context<Self>) {
         let Some(mut long) = self.long.take() else {
             return;
@@ -141,13 +142,13 @@ impl ConnectionActor {
             self.tail_is_fresh |= !self.tail.is_empty();
             self.tail.append(&mut long.surplus);
         } else if self.state == State::Reading {
-            // Arguments are still to come.
+            // The request has more arguments that have not arrived yet.
             drop(whole);
             self.tail = Arc::try_unwrap(block).unwrap_or_else(|block| block.to_vec());
             self.tail.append(&mut long.surplus);
             self.long = Some(long);
         } else {
-            // It waits for the end of a pause, and will be read as if it came then.
+            // The request is paused. Restore its wire order so that it can be parsed again afterwards.
             self.tail = whole.in_order(block.len());
             self.tail.append(&mut long.surplus);
         }

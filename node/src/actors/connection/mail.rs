@@ -1,4 +1,4 @@
-//! What others tell a connection.
+//! The message handlers of `ConnectionActor`.
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use super::{ConnectionActor, State, end_of};
 use crate::actors::shard::handle::ShardHandle;
 use crate::actors::shard::messages::{Answered, BatchDone, RemoteBatch};
 
-/// A batch that goes no further.
+/// A batch that has finished or cannot continue yet.
 struct StoppedBatch {
     buffer: Vec<u8>,
     batch: Batch,
@@ -23,7 +23,8 @@ struct StoppedBatch {
 }
 
 impl ConnectionActor {
-    /// Sends the replies of a batch, and has its other requests run where they belong. None = another thread has it now.
+    /// Sends a batch's replies and routes its remaining requests. Returns `None` if the batch was sent to another
+    /// thread.
     fn go_on(&mut self, done: BatchDone, ctx: &mut Context<Self>) -> Option<StoppedBatch> {
         let BatchDone {
             buffer,
@@ -77,7 +78,7 @@ impl ConnectionActor {
         }
     }
 
-    /// Passes on what came when the connection had moved.
+    /// Forwards the messages that arrived after the connection moved.
     pub(super) fn forward(&mut self) {
         for message in mem::take(&mut self.late) {
             self.client

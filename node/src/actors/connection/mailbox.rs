@@ -1,4 +1,4 @@
-//! How the actor that has a connection is reached by the engine.
+//! The engine's handle to the actor that owns a connection.
 
 use actix::dev::ToEnvelope;
 use actix::{Actor, Addr, Handler, Recipient};
@@ -8,17 +8,17 @@ use almandine_engine::journal::Awaited;
 use super::ConnectionActor;
 use super::messages::{Deliver, Kill, Move};
 
-/// See the module.
+/// Implements [`Mailbox`] with actor messages.
 #[derive(Debug)]
 pub struct Mail {
     deliver: Recipient<Deliver>,
     kill: Recipient<Kill>,
-    /// The links of replication do not move.
+    /// `None` for replication links, which do not move between threads.
     relocate: Option<Recipient<Move>>,
 }
 
 impl Mail {
-    /// To a client.
+    /// Creates the mailbox of a client connection.
     pub fn of_client(client: &Addr<ConnectionActor>) -> Box<dyn Mailbox> {
         Box::new(Mail {
             deliver: client.clone().recipient(),
@@ -27,7 +27,7 @@ impl Mail {
         })
     }
 
-    /// To a link of replication.
+    /// Creates the mailbox of a replication link.
     pub fn of_link<A>(link: &Addr<A>) -> Box<dyn Mailbox>
     where
         A: Actor + Handler<Deliver> + Handler<Kill>,

@@ -6,7 +6,7 @@ use almandine_engine::process::buffers::{Account, Charge};
 
 use super::ConnectionActor;
 
-/// What a connection has charged to [`Account::Clients`].
+/// The memory that a connection has charged to [`Account::Clients`].
 #[derive(Debug)]
 pub(super) struct BufferMemory {
     buffers: Charge,
@@ -26,7 +26,7 @@ impl Default for BufferMemory {
 impl ConnectionActor {
     /// Publishes the current sizes. Writes to shared memory only where a size has changed.
     pub(super) fn show_buffers(&mut self) {
-        // Space that is reserved for the rest of a long argument counts only as its bytes arrive.
+        // Space reserved for the rest of a large argument counts only as its bytes arrive.
         let query = self.tail.capacity().min(2 * self.tail.len());
         let allocated = query + self.outbox.memory() + self.held.len();
         self.memory.buffers.set(allocated);

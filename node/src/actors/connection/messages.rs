@@ -1,4 +1,4 @@
-//! What a `ConnectionActor` is told.
+//! Messages to and from `ConnectionActor`.
 
 use std::os::fd::OwnedFd;
 
@@ -11,22 +11,21 @@ use almandine_tls::Session;
 
 use super::workers::ConnectionPermit;
 
-/// Bytes for the peer: a message of a channel, or the answer to its blocked command. Sent by shards.
+/// Output for the client: a pub/sub message or the reply to a blocked command. Sent by shards.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Deliver {
-    /// Encoded in the connection's version.
+    /// Encoded in the connection's RESP version.
     pub bytes: Payload,
-    /// What follows.
+    /// The action to take after delivery.
     pub next: Next,
-    /// What of the journal must be safe before the bytes leave.
+    /// The journal position that must be confirmed before the bytes are sent.
     pub awaits: Option<Awaited>,
     /// Counts `bytes` as a client buffer while the message is in the mailbox.
     _charge: Charge,
 }
 
 impl Deliver {
-    /// Creates the message.
     pub fn new(bytes: Payload, next: Next, awaits: Option<Awaited>) -> Self {
         Deliver {
             _charge: Charge::new(Account::Clients, size_of::<Self>() + bytes.own_memory()),
@@ -37,39 +36,37 @@ impl Deliver {
     }
 }
 
-/// Close. Sent by CLIENT KILL and by the listener at shutdown.
+/// Closes the connection. Sent by CLIENT KILL, and by the listener at shutdown.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Kill;
 
-/// Go on on another thread, as soon as nothing is under way. Sent by `ListenerActor`.
+/// Moves the connection to another thread once it is idle. Sent by `ListenerActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Move {
-    /// The number of the thread.
+    /// The index of the target worker.
     pub worker: usize,
 }
 
-/// The connection of a client is that of a replica from now on. Sent to the `ReplicationActor`; the `ConnectionActor` ends.
+/// Turns a client connection into a replica link. Sent to `ReplicationActor` by a `ConnectionActor`, which then stops.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Attach {
-    /// The connection.
     pub socket: OwnedFd,
-    /// Of a connection over TLS. It may hold the beginning of `unsent`.
+    /// The TLS session, if any. It may already hold the start of `unsent`.
     pub session: Option<Box<Session>>,
-    /// Whether it is a unix socket.
     pub is_unix: bool,
-    /// Replies that have not left yet.
+    /// Replies that have not been sent yet.
     pub unsent: Vec<u8>,
-    /// What has come after PSYNC.
+    /// Bytes received after PSYNC.
     pub unread: Vec<u8>,
-    /// Who it was.
+    /// The client's ID and addresses.
     pub identity: Identity,
-    /// What others saw of it.
+    /// The client's attributes, as shown by CLIENT LIST.
     pub profile: Profile,
-    /// Its place among the connections.
+    /// Keeps the connection counted on its worker.
     pub permit: ConnectionPermit,
-    /// What it wants.
+    /// The sync that the replica has requested.
     pub attachment: Attachment,
 }

@@ -1,17 +1,20 @@
-//! One client. Started by `ListenerActor` on a worker's thread; owns the socket and the session; reads, has its requests
-//! run by the shard, writes.
+//! A client connection: reads requests, runs them on a shard and writes the replies.
 //!
-//! The shard of the own thread is borrowed directly (same messages, no mailbox); the one of another thread gets the whole
-//! read as one message and the session with it, so the order of commands is the same in both cases.
+//! `ListenerActor` starts a `ConnectionActor` for each client on a worker thread. The actor owns the socket and the
+//! session, and accepts `Deliver`, `BatchReply`, `Kill` and `Move`. When it stops, the client is disconnected, unless
+//! the socket has passed to another actor.
+//!
+//! A shard on the same thread is borrowed directly, bypassing its mailbox. A shard on another thread receives the
+//! entire batch and the session in one message, so commands run in the same order either way.
 //!
 //! ```text
-//!   Reading ──batch on another thread──▶ InFlight ──Answered──▶ Reading
-//!      ├──BLPOP──▶ Blocked ──Deliver{Next::Request}──▶ Reading
-//!      ├──CLIENT PAUSE──▶ Paused ──its end──▶ Reading
-//!      ├──Move──▶ Leaving ──▶ Moved ──▶ stopped; the connection goes on on another thread
-//!      ├──PSYNC──▶ HandedOver ──▶ stopped; the connection goes on in a ReplicaLinkActor
-//!      ├──QUIT, protocol error──▶ Closing ──everything sent──▶ stopped
-//!      └──socket broken, too much unread──▶ Broken ──▶ stopped
+//!   Reading ──batch on another thread──▶ InFlight ──BatchReply──▶ Reading
+//!      ├──BLPOP──▶ Blocked ──reply delivered──▶ Reading
+//!      ├──CLIENT PAUSE──▶ Paused ──pause ends──▶ Reading
+//!      ├──Move──▶ Detaching ──▶ Moved ──▶ stopped; the connection continues on another thread
+//!      ├──PSYNC──▶ HandedOver ──▶ stopped; the connection continues in a ReplicaLinkActor
+//!      ├──QUIT, protocol error──▶ Closing ──output flushed──▶ stopped
+//!      └──socket error, output limit exceeded──▶ Broken ──▶ stopped
 //! ```
 
 mod epoll;
@@ -70,23 +73,23 @@ use super::shard::handle::{ShardHandle, Shards};
 use super::shard::messages::RemoteBatch;
 use super::shard::room::Reservation;
 
-/// Reads of one connection before the others get their turn.
+/// Reads from one connection before it yields to other tasks.
 const READS_PER_TURN: usize = 4;
-/// A mailbox that is full drops no message (`do_send` is unbounded); this bounds `send` only.
+/// Mailbox capacity. Applies to `send` only; `do_send` is unbounded and drops nothing.
 const MAILBOX: usize = 1024;
 
-/// What the connections of a node have in common, for any thread. `NodeActor` sets each entry once.
+/// State shared by the connections of all threads. `NodeActor` sets each field once.
 #[derive(Default)]
 pub struct Shared {
-    /// Of the shards that they reach.
+    /// State shared with the shards.
     pub shards: Arc<shard::Shared>,
-    /// The threads that carry them, by number.
+    /// The worker threads, by index.
     pub workers: OnceLock<Vec<workers::Worker>>,
-    /// Who takes over those of replicas.
+    /// Takes over the connections of replicas.
     pub replication: OnceLock<Recipient<messages::Attach>>,
 }
 
-/// See the module.
+/// Serves one client.
 pub struct ConnectionActor {
     node: Arc<Node>,
     shared: Arc<Shared>,
@@ -94,33 +97,33 @@ pub struct ConnectionActor {
     /// The shard that has the batch while the state is `InFlight`.
     runs_at: usize,
     client: Arc<Client>,
-    /// At home unless the state is `InFlight`.
+    /// `None` while the state is `InFlight`, because the session travels with the batch.
     session: Option<Box<Session>>,
     socket: Socket,
     parser: Parser,
     limits: Limits,
     /// Bytes read and not yet executed.
     tail: Vec<u8>,
-    /// Whether the tail may hold a complete request.
+    /// Whether `query_buf` may hold a complete request.
     tail_is_fresh: bool,
-    /// While the tail begins with a long argument.
+    /// Set while `query_buf` starts with a large argument.
     long: Option<Box<LongArgument>>,
-    /// Bytes of the long argument that came last, until the next read.
+    /// The length of the most recent large argument. Reset by the next read.
     last_long: usize,
     outbox: Outbox,
     held: HeldReplies,
     memory: BufferMemory,
     state: State,
-    /// Set by PSYNC: as what it goes on once all requests before are answered.
+    /// Set by PSYNC. The connection becomes a replica link once all earlier replies are released.
     leaves_with: Option<Box<Attachment>>,
-    /// While a long request waits for memory.
+    /// Set while a large request waits for memory.
     asked_for_room: Option<oneshot::Receiver<Reservation>>,
     waker: Option<Waker>,
-    /// An order to go to another thread.
+    /// A pending request to move to another thread.
     moves_to: Option<Move>,
-    /// What came when the state was `Moved`.
+    /// Messages that arrived in the `Moved` state and must be forwarded.
     late: Vec<Deliver>,
-    /// Until the connection is handed over.
+    /// `None` once the connection is handed over.
     permit: Option<ConnectionPermit>,
     exit_guard: ExitGuard,
 }
@@ -131,29 +134,29 @@ enum State {
     InFlight,
     Blocked,
     Paused,
-    /// Over once everything is sent.
+    /// Closes once all output is sent.
     Closing,
-    /// Over: the peer can be told nothing more.
+    /// Terminal: nothing more can be sent.
     Broken,
-    /// Over: a link to a replica has the connection.
+    /// Terminal: a replica link owns the socket.
     HandedOver,
-    /// On the way to another thread, once the kernel has nothing more to do with the socket.
+    /// Moves to another thread once pending socket operations complete.
     Leaving,
-    /// It goes on on another thread.
+    /// Terminal: an actor on another thread owns the socket.
     Moved,
 }
 
-/// What a read has brought.
+/// The result of a read.
 enum Read {
     Bytes,
     Nothing,
-    /// The peer will send nothing more; it may still read.
+    /// The client has shut down its write half, but may still read.
     End,
     Closed,
 }
 
 impl ConnectionActor {
-    /// A connection that begins to read once it is started.
+    /// Creates a connection, which reads requests once it is started.
     pub fn new(
         node: Arc<Node>,
         shared: Arc<Shared>,
@@ -191,7 +194,7 @@ impl ConnectionActor {
         }
     }
 
-    /// Reads and executes until the socket has nothing more or something must be waited for. Ready = the connection is over.
+    /// Reads and executes requests until it must wait. Returns `Ready` when this actor is done with the connection.
     fn turn(&mut self, ctx: &mut Context<Self>, task: &mut Task<'_>) -> Poll<()> {
         remember(&mut self.waker, task);
         for _ in 0..READS_PER_TURN {
@@ -227,10 +230,12 @@ impl ConnectionActor {
                 State::Reading | State::Blocked | State::Paused => match self.read(ctx, task) {
                     Read::Bytes => {}
                     Read::Nothing => return Poll::Pending,
-                    // What was asked for before is answered; a request that waits for the end of a pause is run then.
+                    // After a half-close, earlier requests still get their replies, and a paused request runs when the
+                    // pause ends.
                     Read::End if self.state == State::Reading => self.state = State::Closing,
                     Read::End if self.state == State::Paused => return Poll::Pending,
-                    // Who has left altogether looks the same, and must not be given what others could take.
+                    // A half-close looks like a disconnect, so a blocked client is dropped before it consumes data that
+                    // other clients wait for.
                     Read::End | Read::Closed => return Poll::Ready(()),
                 },
             }
@@ -271,8 +276,8 @@ impl ConnectionActor {
         }
     }
 
-    /// Appends to the tail. Half a request holds no more memory than has arrived of it, or ten thousand clients who never
-    /// finish theirs would hold much; only a long argument of which much has come is read into its place at once.
+    /// Appends to the query buffer. Memory grows only with the bytes received, so that many clients with incomplete
+    /// requests stay cheap. Only a large argument that is well under way is read directly into its final allocation.
     fn read_more(&mut self, task: &mut Task<'_>) -> Poll<io::Result<usize>> {
         if self.awaits_long() {
             return self.read_long(task);
@@ -293,7 +298,8 @@ impl ConnectionActor {
         })
     }
 
-    /// The common case: nothing is left over from the last read, so the thread's own buffer serves.
+    /// The fast path: with no bytes left over from the last read, requests are executed from the thread's shared
+    /// buffer.
     fn read_and_execute(&mut self, ctx: &mut Context<Self>, task: &mut Task<'_>) -> Read {
         let mut scratch = Scratch::borrow();
         let mut room = std::mem::take(&mut scratch.read);
@@ -332,7 +338,7 @@ impl ConnectionActor {
         self.begin_long();
     }
 
-    /// Runs the complete requests at the beginning of `bytes`; returns how many bytes are done with.
+    /// Runs the complete requests at the start of `bytes` and returns the number of bytes consumed.
     fn execute(&mut self, bytes: &[u8], scratch: &mut Scratch, ctx: &mut Context<Self>) -> usize {
         let mut used = 0;
         while self.state == State::Reading {
@@ -357,7 +363,7 @@ impl ConnectionActor {
                         return used;
                     }
                     if let Some(session) = &mut self.session {
-                        // What follows stands elsewhere in the block.
+                        // The following requests are not at the start of the large argument's block.
                         session.whole = None;
                     }
                     continue;
@@ -379,7 +385,7 @@ impl ConnectionActor {
         used
     }
 
-    /// Runs one batch; returns the bytes of the requests that are done.
+    /// Runs one batch and returns the number of bytes consumed.
     fn run(&mut self, bytes: &[u8], scratch: &mut Scratch, ctx: &mut Context<Self>) -> usize {
         let (mut done, mut is_refused) = (0, false);
         let (stop, now) = loop {
@@ -400,7 +406,7 @@ impl ConnectionActor {
             is_refused = progress.done == done;
             done = progress.done;
             let attached = session.attached.take();
-            // What may wait for the client depends on who it is.
+            // Restore the session first, because the output limits depend on it.
             self.session = Some(session);
             self.reply_all(&mut scratch.out, attached, awaits);
             let goes_on = matches!(progress.stop, Stop::Full | Stop::Elsewhere);
@@ -415,7 +421,8 @@ impl ConnectionActor {
         end_of(&scratch.batch, done)
     }
 
-    /// The number of the shard that runs request `i`. One that another shard has refused goes to the first, which knows.
+    /// Returns the index of the shard for request `i`. A request that a shard has refused goes to shard 0, which is
+    /// authoritative.
     #[inline]
     fn shard_for(&self, requests: Requests<'_>, i: usize, is_refused: bool) -> usize {
         match &self.session {
@@ -424,8 +431,8 @@ impl ConnectionActor {
         }
     }
 
-    /// The shard `number` lives on another thread: the whole batch goes there, the session with it. The requests before number
-    /// `first` have been run.
+    /// Sends the batch and the session to a shard on another thread. The requests before index `first` have already
+    /// run.
     fn send_away(
         &mut self,
         bytes: &[u8],
@@ -473,7 +480,7 @@ impl ConnectionActor {
         };
     }
 
-    /// Goes on with what has been read, if the connection is still in `state`.
+    /// Resumes executing buffered requests, if the connection is still in `state`.
     fn resume(&mut self, state: State) {
         if self.state == state {
             self.state = State::Reading;
@@ -513,7 +520,7 @@ impl ConnectionActor {
     }
 }
 
-/// Keeps the waker of `task`, unless it is the one that is kept.
+/// Stores the waker of `task`, avoiding a clone if it is unchanged.
 fn remember(kept: &mut Option<Waker>, task: &Task<'_>) {
     match kept {
         Some(known) => known.clone_from(task.waker()),
@@ -521,8 +528,7 @@ fn remember(kept: &mut Option<Waker>, task: &Task<'_>) {
     }
 }
 
-/// Wakes `task` when the thread has looked who else has something for it: merely woken, it would have its turn dozens of times
-/// before.
+/// Wakes `task` after the runtime has polled for I/O. A plain wake would let it run dozens of times before that.
 fn go_on_after_others(task: &mut Task<'_>) {
     let others = pin!(tokio::task::yield_now());
     let is_over = others.poll(task).is_ready();
@@ -542,7 +548,7 @@ impl ActorFuture<ConnectionActor> for PollTask {
         task: &mut Task<'_>,
     ) -> Poll<()> {
         let turn = actor.turn(ctx, task);
-        // Who has moved stays until nobody sends it anything.
+        // After a move, the actor stays alive until the last sender drops its address.
         if turn.is_ready() && actor.state != State::Moved {
             ctx.stop();
         }
@@ -569,7 +575,7 @@ impl Actor for ConnectionActor {
     }
 }
 
-/// Where request number `done` of a batch begins.
+/// Returns the byte offset after the first `done` requests of a batch.
 fn end_of(batch: &almandine_protocol::Batch, done: usize) -> usize {
     done.checked_sub(1)
         .and_then(|last| batch.requests.get(last))

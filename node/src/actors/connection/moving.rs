@@ -1,12 +1,12 @@
-//! A connection goes on on another thread: a new actor there has its socket, its session and its client.
+//! Moves a connection to another worker thread, where a new actor takes over its socket, session and client.
 //!
 //! ```text
-//!   Reading ──Move, nothing under way──▶ Leaving ──the kernel lets go──▶ Moved ──nobody knows it any more──▶ stopped
-//!                                                                          └──▶ on the other thread: Reading
+//!   Reading ──Move, when idle──▶ Detaching ──I/O completed──▶ Moved ──last address dropped──▶ stopped
+//!                                                               └──▶ on the other thread: Reading
 //! ```
 //!
-//! Whoever has to tell the client something reaches the old actor until the new one has taken its place in [`Client`]; what
-//! came to the old one after it had left is passed on.
+//! Messages for the client reach the old actor until the new one has registered in [`Client`]. The old actor forwards
+//! those that arrive after the move.
 //!
 //! [`Client`]: almandine_engine::clients::Client
 
@@ -27,19 +27,19 @@ use crate::actors::connection::Shared;
 use crate::actors::exit_guard::{Child, ChildExited, ExitGuard};
 use crate::actors::shard::handle::Shards;
 
-/// What goes.
+/// The state that is transferred to the new actor.
 struct MovedState {
     node: Arc<Node>,
     shared: Arc<Shared>,
     connection: DetachedSocket,
     session: Box<Session>,
     parent: Recipient<ChildExited>,
-    /// The number of the other thread.
+    /// The index of the target worker.
     worker: usize,
 }
 
 impl ConnectionActor {
-    /// Whether an order to move can be carried out: nothing is under way, and nobody is about to tell the client anything.
+    /// Returns whether a pending move can start: the connection is idle and expects no messages.
     pub(super) fn may_move(&self) -> bool {
         self.moves_to.is_some()
             && self.state == State::Reading
@@ -52,12 +52,12 @@ impl ConnectionActor {
                 .is_some_and(|session| session.is_plain())
     }
 
-    /// Whether the client has all that it was to be told.
+    /// Returns whether no output is queued or held.
     pub(super) fn is_all_sent(&self) -> bool {
         self.outbox.is_empty() && self.held.is_empty()
     }
 
-    /// Leaves with the connection and what has come of it meanwhile.
+    /// Sends the detached socket and its unread input to the target worker.
     pub(super) fn move_away(&mut self, left: io::Result<DetachedSocket>) {
         let Some(Move { worker }) = self.moves_to.take() else {
             return;

@@ -1,4 +1,4 @@
-//! Bytes that the socket has not taken yet.
+//! The output buffer of a connection: bytes that the socket has not accepted yet.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice};
@@ -13,19 +13,19 @@ use super::socket::Socket;
 
 /// Small replies share chunks of this size.
 const CHUNK: usize = 16 * 1024;
-/// Most that a connection writes before others get their turn, bytes.
+/// Bytes that a connection may write before it yields.
 const WRITE_MAX: usize = 1 << 20;
-/// Most parts that one call writes.
+/// Maximum number of slices in a vectored write.
 const PARTS_MAX: usize = 32;
 
-/// Bytes on their way, held by whoever sends them.
+/// A piece of queued output.
 #[derive(Debug)]
 pub(super) enum Chunk {
-    /// By him alone.
+    /// Owned by the connection.
     Own(Vec<u8>),
-    /// By him and the key whose value they are.
+    /// A value shared with the keyspace.
     Shared(Shared),
-    /// Pub/sub messages, which answer no request.
+    /// A pub/sub message, which is not the reply to any request.
     Message(Payload),
 }
 
@@ -55,9 +55,9 @@ impl Chunk {
 /// Bytes to be sent.
 #[derive(Debug)]
 pub(super) enum Part<'a> {
-    /// Copied if they have to wait.
+    /// Copied if it cannot be sent immediately.
     Lent(&'a [u8]),
-    /// Handed over.
+    /// Queued without a copy.
     Own(Chunk),
 }
 
@@ -73,7 +73,7 @@ impl Deref for Part<'_> {
 }
 
 impl Part<'_> {
-    /// The same bytes, for as long as it takes.
+    /// Converts to a chunk, copying borrowed bytes.
     pub(super) fn into_chunk(self) -> Chunk {
         match self {
             Part::Lent(bytes) => Chunk::Own(bytes.to_vec()),
@@ -82,12 +82,12 @@ impl Part<'_> {
     }
 }
 
-/// See the module. In chunks, so that a reader who is always behind, but never by much, costs what waits for it and not what
-/// it has read.
+/// Queued output. Chunks are freed as they are sent, so a client that always lags slightly uses memory only for its
+/// unsent bytes.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     chunks: VecDeque<Chunk>,
-    /// Bytes of the first chunk that have left.
+    /// Bytes of the first chunk that have been sent.
     sent: usize,
     waiting: usize,
     /// The sum of [`Chunk::memory`] of all chunks.
@@ -95,35 +95,34 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// Whether everything has left.
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.waiting == 0
     }
 
-    /// Bytes that wait.
+    /// Returns the number of unsent bytes.
     pub(super) fn len(&self) -> usize {
         self.waiting
     }
 
-    /// Returns the bytes allocated for what waits, including the part of the first chunk that has been sent.
+    /// Returns the allocated bytes, including the sent part of the first chunk.
     pub(super) fn memory(&self) -> usize {
         self.memory
     }
 
-    /// Gives up what waits.
+    /// Discards the unsent bytes.
     pub(super) fn clear(&mut self) {
         *self = Outbox::default();
     }
 
-    /// Takes what waits.
+    /// Removes and returns the unsent bytes.
     pub(super) fn take(&mut self) -> Vec<u8> {
         let Outbox { chunks, sent, .. } = std::mem::take(self);
         let bytes = chunks.iter().flat_map(|chunk| chunk.iter().copied());
         bytes.skip(sent).collect()
     }
 
-    /// Writes what the socket takes now and keeps the rest; false = the connection is broken.
+    /// Writes as much as the socket accepts and queues the rest. Returns `false` on a socket error.
     pub(super) fn send(&mut self, socket: &mut Socket, bytes: &[u8]) -> bool {
         let written = self.write(bytes.len(), |from, most| {
             socket.try_write(&bytes[from..bytes.len().min(from + most)])
@@ -132,7 +131,7 @@ impl Outbox {
         written.is_some()
     }
 
-    /// As [`Outbox::send`], all parts by one call: a peer that hears of each alone wakes for each. What is handed over is not
+    /// Like [`Outbox::send`], but uses one vectored write so that the client wakes only once. Owned parts are not
     /// copied.
     pub(super) fn send_parts(&mut self, socket: &mut Socket, parts: Vec<Part<'_>>) -> bool {
         if let [before, Part::Own(Chunk::Shared(value)), after] = parts.as_slice()
@@ -156,7 +155,7 @@ impl Outbox {
                 Part::Lent(bytes) => self.keep(&bytes[of_this..]),
                 Part::Own(chunk) => {
                     if of_this > 0 {
-                        // Nothing waits before it.
+                        // A partly written chunk is always the first in the queue.
                         self.sent = of_this;
                     }
                     self.waiting += chunk.len() - of_this;
@@ -168,8 +167,8 @@ impl Outbox {
         written.is_some()
     }
 
-    /// Has `write(from, most)` write what the socket takes now of `length` bytes, if nothing waits before them; none = the
-    /// connection is broken.
+    /// Calls `write(from, max_len)` until `length` bytes are written or the socket would block. Writes nothing if
+    /// output is already queued. Returns the bytes written, or `None` on a socket error.
     fn write(
         &self,
         length: usize,
@@ -205,7 +204,7 @@ impl Outbox {
         }
     }
 
-    /// Writes on; `task` is woken when the socket takes more, or has taken so much that others get their turn first.
+    /// Writes queued output. `task` is woken when the socket is writable again, or after yielding at [`WRITE_MAX`].
     pub(super) fn flush(&mut self, socket: &mut Socket, task: &mut Context<'_>) -> io::Result<()> {
         let mut written = 0;
         while let Some(chunk) = self.chunks.front() {
@@ -227,7 +226,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// So many bytes of the first chunk have left.
+    /// Marks `count` bytes of the first chunk as sent.
     fn forget(&mut self, count: usize) {
         self.sent += count;
         self.waiting -= count;
@@ -242,7 +241,7 @@ impl Outbox {
     }
 }
 
-/// Points `room` to at most `most` bytes of `parts` from byte `from` on, as far as it has room; returns how many places are used.
+/// Fills `slices` with at most `max_len` bytes of `parts`, starting at byte `from`. Returns the number of slices used.
 fn gather<'a>(
     parts: &'a [Part<'_>],
     mut from: usize,

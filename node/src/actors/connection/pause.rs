@@ -1,4 +1,4 @@
-//! Waiting for the end of a pause: CLIENT PAUSE, a failover, the start.
+//! Suspends a connection during CLIENT PAUSE, a failover or startup.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use almandine_engine::process::moment::now_ms;
 
 use super::{ConnectionActor, State};
 
-/// When a request is tried again that waits without a pause: for eviction, or for keys that are being saved or migrated.
+/// Retry delay for a request that waits for something other than a pause: eviction, or keys that are being saved or
+/// migrated.
 const RETRY: Duration = Duration::from_millis(5);
 /// Bytes that are read ahead from a waiting publisher.
 const READ_AHEAD: usize = 256 << 10;
@@ -25,7 +26,7 @@ impl ConnectionActor {
             && self.session.as_ref().is_some_and(|it| it.has_published)
     }
 
-    /// The next request waits. Others see the client as blocked.
+    /// Suspends the next request and marks the client as blocked.
     pub(super) fn begin_pause(&mut self, ctx: &mut Context<Self>) -> State {
         self.client.profile().blocked = true;
         let end = end_of_pause(self.node.clone(), self.client.id).into_actor(self);
@@ -37,7 +38,7 @@ impl ConnectionActor {
     }
 }
 
-/// Returns when one of the pauses runs out or is ended.
+/// Waits until a pause expires or is lifted.
 async fn end_of_pause(node: Arc<Node>, client: u64) {
     let waker = poll_fn(|task| Poll::Ready(task.waker().clone())).await;
     let paused = Paused::new(node.pause.clone(), client, waker, now_ms());

@@ -1,8 +1,8 @@
-//! Busy polling. While one client alone sends each request as soon as it has the reply before, its thread does not sleep between
-//! them: to be woken takes about as long as the rest of the round trip.
+//! Busy polling. While a single client sends requests back to back, its thread does not sleep between them, because a
+//! wake-up takes about as long as the rest of the round trip.
 //!
-//! It costs the time in between, so it ends with the first request that comes late or from another client. If that happens soon,
-//! as when the client needs the same processor, twice as many requests pass before the next attempt.
+//! Polling uses CPU, so it stops at the first request that is late or comes from another client. If it stops early, for
+//! example because the client needs the same core, the next attempt backs off exponentially.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -10,27 +10,27 @@ use std::time::{Duration, Instant};
 use super::ConnectionActor;
 use super::workers::Worker;
 
-/// Prompt requests in a row after which the thread polls. An attempt has paid if it serves as many more.
+/// Consecutive on-time requests after which polling starts. An attempt is a success if it serves as many again.
 const NEEDED: u32 = 16;
-/// Until it polls a request is prompt within so many times the patience: most of that time is what polling saves.
+/// Multiplies the timeout until polling starts, because the interval then includes the wake-up that polling would save.
 const LENIENCE: u32 = 4;
-/// Most requests that pass between two attempts.
+/// Maximum number of requests between attempts.
 const BACKOFF_MAX: u32 = 4096;
 
 thread_local! {
     static STREAK: Cell<Streak> = const { Cell::new(Streak::NONE) };
-    /// Whether the task of [`poll`] runs.
+    /// Whether the [`poll`] task is running.
     static IS_POLLING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The last requests of a thread, as far as they came from one client and in time.
+/// A thread's current run of on-time requests from one client.
 #[derive(Debug, Clone, Copy)]
 struct Streak {
     client: u64,
-    /// When the next one is late.
+    /// The time by which the next request must arrive.
     deadline: Option<Instant>,
     length: u32,
-    /// Prompt requests that are yet to pass before any counts, and how many that were after the last attempt.
+    /// On-time requests still to skip before the streak counts. Starts at `backoff` after each attempt.
     skipped: u32,
     backoff: u32,
 }
@@ -44,7 +44,7 @@ impl Streak {
         backoff: 0,
     };
 
-    /// A request has come; `patience` says how long the thread may poll for the next.
+    /// Records a request. `timeout` returns how long the thread may poll for the next one.
     #[inline]
     fn note(&mut self, client: u64, at: Instant, patience: impl FnOnce() -> Duration) {
         let is_same = std::mem::replace(&mut self.client, client) == client;
@@ -64,7 +64,7 @@ impl Streak {
         self.deadline = is_same.then(|| at + patience() * factor);
     }
 
-    /// Until when the thread is to poll.
+    /// Returns the polling deadline, or `None` if the thread should not poll.
     #[inline]
     fn polls_until(self) -> Option<Instant> {
         self.deadline.filter(|_| self.length >= NEEDED)
@@ -72,7 +72,7 @@ impl Streak {
 }
 
 impl ConnectionActor {
-    /// Requests of this client began to run at this time.
+    /// Records a batch that started at `at`, and starts polling if the streak is long enough.
     #[inline]
     pub(super) fn poll_if_alone(&self, at: Instant) {
         let mut streak = STREAK.get();
@@ -90,7 +90,7 @@ impl ConnectionActor {
     }
 }
 
-/// Keeps the event loop turning; a turn without a request is no work of the thread.
+/// Spins the event loop. Iterations without a request do not count toward the worker's load.
 async fn poll(worker: Worker) {
     let mut now = Instant::now();
     while let Some(deadline) = STREAK
@@ -111,7 +111,7 @@ async fn poll(worker: Worker) {
 mod tests {
     use super::*;
 
-    /// Requests of these clients, so many microseconds apart: after how many of them the thread polls.
+    /// Feeds `(client, delay in microseconds)` requests and counts those after which the thread would poll.
     fn polled(patience_us: u64, requests: impl Iterator<Item = (u64, u64)>) -> usize {
         let (mut streak, mut at) = (Streak::NONE, Instant::now());
         let polls = |(client, pause_us): &(u64, u64)| {

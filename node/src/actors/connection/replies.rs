@@ -1,4 +1,4 @@
-//! Replies on their way: held back until the journal is safe, sent, left unread; how many are too many, and since when.
+//! The reply path: holds replies until their writes are confirmed, sends them, and enforces output buffer limits.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -20,11 +20,11 @@ use super::uncertain::{self, Messages};
 use super::{ConnectionActor, State};
 use crate::actors::gate;
 
-/// Replies of a batch beyond this leave in the buffer in which they were written, bytes.
+/// A reply buffer larger than this many bytes is moved to the outbox instead of being copied.
 const OWN_FROM: usize = 1 << 20;
 
 impl ConnectionActor {
-    /// Sends replies once the journal is safe as `awaits` says, behind those that wait already.
+    /// Sends replies once `barrier` is confirmed, after any that are already held.
     pub(super) fn reply(&mut self, bytes: &[u8], awaits: Option<Awaited>) {
         if bytes.is_empty() {
             return;
@@ -36,7 +36,7 @@ impl ConnectionActor {
         self.hold(vec![Chunk::Own(bytes.to_vec())], demand, awaits);
     }
 
-    /// A message of a channel, which is no reply: it waits its turn, for the append-only file, and for the replicas.
+    /// Sends a pub/sub message. Like a reply, it waits for earlier output, the AOF and the replicas.
     pub(super) fn pass_on(&mut self, message: Payload, awaits: Option<Awaited>) {
         let is_over =
             awaits.is_some_and(|awaited| awaited.ack_epoch != self.node.journal.ack_epoch());
@@ -52,8 +52,8 @@ impl ConnectionActor {
         }
     }
 
-    /// Whether the Raft log names this node the primary of a durable shard. Such a node also gives up writes, when too few
-    /// replicas remain in sync, but its clients have no other primary to look for.
+    /// Returns whether the Raft log names this node as the primary of a durable shard. Such a node also abandons writes
+    /// when too few replicas remain in sync, but its clients have no other primary to reconnect to.
     fn is_durable_primary(&self) -> bool {
         let view = self.node.cluster.as_ref().map(Cluster::cluster_view);
         view.is_some_and(|view| view.in_sync_count.is_some() && view.topology.leads(view.myself))
@@ -67,7 +67,7 @@ impl ConnectionActor {
         }
     }
 
-    /// As [`ConnectionActor::reply`]: a batch's replies with the long values that belong into them. Nothing long is copied.
+    /// Like [`ConnectionActor::reply`], but splices large values into a batch's replies without copying them.
     pub(super) fn reply_all(
         &mut self,
         bytes: &mut Vec<u8>,
@@ -119,24 +119,24 @@ impl ConnectionActor {
     }
 
     fn hold(&mut self, chunks: Vec<Chunk>, demand: Demand, awaits: Option<Awaited>) {
-        // Without, nothing but their turn is waited for.
+        // Without a barrier, the replies wait only for earlier ones.
         let now = Awaited {
             offset: 0,
             ack_epoch: self.node.journal.ack_epoch(),
         };
         let since = gate::wait(awaits.unwrap_or(now), self.waker.as_ref());
         self.held.push(chunks, demand, awaits, since);
-        // It may have become safe a moment ago.
+        // The barrier may have been confirmed before the waker was registered.
         if self.held.may_go(&self.node.journal) {
             self.wake();
         }
         self.bound_replies();
     }
 
-    /// Sends the replies for which the journal is safe by now, and says of those that wait too long that they are uncertain.
+    /// Sends the held replies that are now confirmed, and replaces those that have timed out with UNCERTAIN errors.
     ///
-    /// Clients of a group know no such word, and some programs end at an error that they have never seen. When their node leads no more
-    /// they lose the connection without an answer, as if it had died, which all of them get over.
+    /// Clients of a replication group do not know that error, and some applications crash on unknown errors. After a
+    /// demotion they are therefore disconnected without a reply, as if the node had crashed, which all clients handle.
     pub(super) fn release(&mut self) {
         if self.held.is_empty() {
             return;
@@ -168,7 +168,7 @@ impl ConnectionActor {
         }
     }
 
-    /// Writes at once if nothing waits before it.
+    /// Writes immediately, or queues the bytes behind earlier output.
     pub(super) fn send(&mut self, bytes: &[u8]) {
         if bytes.is_empty() || self.state == State::Broken {
             return;
@@ -178,7 +178,7 @@ impl ConnectionActor {
         self.look_at_outbox(is_whole);
     }
 
-    /// As [`ConnectionActor::send`], all parts by one call, and without a copy of what is handed over.
+    /// Like [`ConnectionActor::send`], but with one vectored write and without copying owned parts.
     fn send_parts(&mut self, parts: Vec<Part<'_>>) {
         if self.state == State::Broken {
             return;
@@ -202,7 +202,7 @@ impl ConnectionActor {
         }
     }
 
-    /// Closes a client that leaves too many replies unread, or whose replies are too many to be held back.
+    /// Closes the client if its unsent and held replies exceed the output buffer limit.
     fn bound_replies(&mut self) {
         let waiting = (self.outbox.len() + self.held.len()) as u64;
         self.show_buffers();
@@ -217,7 +217,7 @@ impl ConnectionActor {
         }
     }
 
-    /// What waits to be sent is given up.
+    /// Discards all pending output and closes the connection.
     fn break_off(&mut self) {
         self.outbox.clear();
         self.held.clear();
@@ -225,7 +225,7 @@ impl ConnectionActor {
         self.wake();
     }
 
-    /// Writes on what waits.
+    /// Writes queued output.
     pub(super) fn flush(&mut self, task: &mut Task<'_>) -> io::Result<()> {
         let before = self.outbox.len();
         self.outbox.flush(&mut self.socket, task)?;
@@ -236,7 +236,7 @@ impl ConnectionActor {
         Ok(())
     }
 
-    /// Whether the connection must be closed because this many bytes of replies wait.
+    /// Returns whether `waiting` bytes of output exceed a hard limit.
     fn exceeds_limits(&self, waiting: u64) -> bool {
         let limit = self.output_limit();
         self.note_backlog(limit);
@@ -249,7 +249,7 @@ impl ConnectionActor {
         self.node.params().output_limit(is_subscribed)
     }
 
-    /// Remembers since when more than the soft limit waits; the listener looks after those for whom it is too long.
+    /// Records when the soft limit was first exceeded. The listener closes clients that exceed it for too long.
     fn note_backlog(&self, limit: OutputLimit) {
         let is_over = limit.soft > 0 && self.outbox.len() as u64 > limit.soft;
         let since = &self.client.backlog_since_ms;

@@ -1,4 +1,4 @@
-//! A request that is too long for the memory that is free below `maxmemory` is read on when there is room.
+//! Suspends reading a large request until enough memory is free under `maxmemory`.
 
 use std::pin::Pin;
 use std::task::{Context as Task, Poll};
@@ -7,7 +7,8 @@ use super::ConnectionActor;
 use crate::actors::shard::room::Reservation;
 
 impl ConnectionActor {
-    /// Ready when so many bytes more may be allocated, or nothing can be done about it. The promise is held until they are.
+    /// Returns `Ready` when `bytes` more may be allocated or nothing more can be evicted. The caller holds the
+    /// reservation until it has allocated.
     pub(super) fn poll_room(
         &mut self,
         bytes: usize,

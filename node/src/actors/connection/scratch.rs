@@ -1,23 +1,23 @@
-//! Buffers of a thread, lent to the connection whose turn it is: ten thousand idle connections hold none.
+//! Per-thread buffers that the running connection borrows, so that idle connections hold none.
 
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
 
 use almandine_protocol::Batch;
 
-/// Bytes of the read buffer.
+/// The size of the read buffer in bytes.
 pub(super) const READ_BUFFER: usize = 64 * 1024;
 /// A reply buffer that grew beyond this is given back to the allocator.
 const KEPT_REPLIES: usize = 1 << 20;
 
-/// See the module.
+/// The buffers for processing one batch.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
-    /// What one read brings.
+    /// The bytes of one read.
     pub(super) read: Vec<u8>,
-    /// The requests in it.
+    /// The parsed requests.
     pub(super) batch: Batch,
-    /// Their replies.
+    /// The encoded replies.
     pub(super) out: Vec<u8>,
 }
 
@@ -25,11 +25,11 @@ thread_local! {
     static SCRATCH: RefCell<Option<Box<Scratch>>> = const { RefCell::new(None) };
 }
 
-/// Gives the buffers back when dropped.
+/// Returns the buffers to the thread when dropped.
 pub(super) struct ScratchGuard(Option<Box<Scratch>>);
 
 impl Scratch {
-    /// The thread's buffers.
+    /// Borrows the current thread's buffers.
     pub(super) fn borrow() -> ScratchGuard {
         let mut scratch = SCRATCH.with(RefCell::take).unwrap_or_default();
         if scratch.read.is_empty() {
@@ -38,7 +38,7 @@ impl Scratch {
         ScratchGuard(Some(scratch))
     }
 
-    /// Lets go of memory that one large reply has taken.
+    /// Frees the reply buffer if a large reply has grown it.
     pub(super) fn trim(&mut self) {
         if self.out.capacity() > KEPT_REPLIES {
             self.out = Vec::new();

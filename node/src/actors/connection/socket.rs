@@ -1,4 +1,4 @@
-//! A TCP or unix socket, served by epoll or, where the thread has a ring, by io_uring. TLS is a socket around one of them.
+//! A TCP or Unix client socket, driven by epoll or io_uring and optionally wrapped in TLS.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -13,13 +13,13 @@ use super::epoll::EpollSocket;
 use super::ring::{self, EpollRegistration, Piece, RingSocket};
 use super::tls::TlsSocket;
 
-/// Most that one read appends, bytes: others wait meanwhile.
+/// Maximum bytes per read, which bounds the delay for other connections.
 const READ_MAX: usize = 256 * 1024;
 
-/// See the module.
+/// A client socket with any backend.
 pub struct Socket {
     way: Backend,
-    /// What the ring had received when the connection left it.
+    /// Input that the ring had received before the fallback to epoll.
     unread: Vec<u8>,
     _place: Option<EpollRegistration>,
 }
@@ -30,22 +30,22 @@ enum Backend {
     Tls(Box<TlsSocket>),
 }
 
-/// A connection on its way to another thread.
+/// A socket that can be sent to another thread.
 pub(super) struct DetachedSocket {
     pub(super) socket: OwnedFd,
-    /// Of a connection over TLS.
+    /// The TLS session, if any.
     pub(super) session: Option<Box<Session>>,
-    /// What has come and was not read.
+    /// Input that was received but not consumed.
     pub(super) unread: Vec<u8>,
 }
 
-/// Bytes that a read has brought.
+/// The bytes returned by a read.
 pub(super) enum Bytes<'a> {
-    /// In the memory that was offered.
+    /// In the caller's buffer.
     Room(&'a [u8]),
-    /// In a buffer of the ring.
+    /// Received by io_uring.
     Piece(Piece),
-    /// Received before the connection left the ring.
+    /// Received before the fallback to epoll.
     Own(Vec<u8>),
 }
 
@@ -72,10 +72,10 @@ impl fmt::Debug for Socket {
 }
 
 impl Socket {
-    /// A connected TCP or unix socket, from here on served by this thread; `session` if it is one over TLS.
+    /// Registers a connected socket, with its TLS session if any, on the current thread.
     ///
     /// # Errors
-    /// The thread has no event loop, or no room in it.
+    /// Fails if the socket cannot be registered with the reactor.
     pub fn adopt(socket: OwnedFd, session: Option<Box<Session>>) -> io::Result<Self> {
         let plain = Socket::by(match ring::for_next_client() {
             Some(ring) => Backend::Ring(ring.adopt(socket)),
@@ -100,7 +100,7 @@ impl Socket {
         }
     }
 
-    /// Ready when the connection is where it stays: with epoll, if its thread has left the ring.
+    /// Moves the socket to epoll if this thread has disabled io_uring. Returns `Ready` once the socket is usable.
     #[inline]
     fn poll_settled(&mut self, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.way {
@@ -114,7 +114,7 @@ impl Socket {
         }
     }
 
-    /// Reads, into `room` if need be; nothing = the peer has closed.
+    /// Reads, using `buf` if the backend has no buffer. An empty result means EOF.
     pub(super) fn poll_read<'a>(
         &mut self,
         room: &'a mut [u8],
@@ -137,7 +137,7 @@ impl Socket {
         }
     }
 
-    /// Appends to `tail`; `wants` = bytes that the request at hand still lacks. 0 = the peer has closed.
+    /// Appends to `dest` at most the `needed` bytes that the current request lacks. Returns 0 at EOF.
     pub(super) fn read_into(
         &mut self,
         tail: &mut Vec<u8>,
@@ -161,7 +161,7 @@ impl Socket {
         }
     }
 
-    /// The same connection for another thread.
+    /// Detaches the socket so that it can move to another thread.
     pub(super) fn poll_leave(
         &mut self,
         task: &mut Context<'_>,
@@ -181,10 +181,10 @@ impl Socket {
         }))
     }
 
-    /// Writes what the system takes at once. What did not leave must come again, as the beginning of what is written next.
+    /// Writes without blocking. The next write must start with the bytes that were not accepted.
     ///
     /// # Errors
-    /// `WouldBlock`: it takes nothing now; else the connection is broken.
+    /// `WouldBlock` if nothing can be written now. Any other error is fatal to the connection.
     pub(super) fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match &mut self.way {
             Backend::Epoll(socket) => socket.try_write(bytes),
@@ -193,7 +193,7 @@ impl Socket {
         }
     }
 
-    /// The same for bytes that stand in several places.
+    /// The vectored form of [`Socket::try_write`].
     pub(super) fn try_write_parts(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         match &mut self.way {
             Backend::Epoll(socket) => socket.try_write_parts(parts),
@@ -202,8 +202,8 @@ impl Socket {
         }
     }
 
-    /// Takes a long value and the bytes around it whole, to send them with what other connections send in this turn; false = it
-    /// takes none of them.
+    /// Queues a large value and the bytes around it for this turn's io_uring submission. Queues everything, or nothing
+    /// and returns `false`.
     pub(super) fn try_batch(&mut self, before: &[u8], value: &Shared, after: &[u8]) -> bool {
         match &self.way {
             Backend::Ring(socket) => socket.try_batch(before, value, after),
@@ -211,7 +211,7 @@ impl Socket {
         }
     }
 
-    /// As [`Socket::try_write`]; `task` is woken when there is room again.
+    /// Like [`Socket::try_write`], but wakes `task` when the socket is writable again.
     pub(super) fn poll_write(
         &mut self,
         bytes: &[u8],
@@ -225,7 +225,7 @@ impl Socket {
         }
     }
 
-    /// Ready when the system has everything that was written.
+    /// Returns `Ready` once the kernel has accepted all written bytes.
     pub(super) fn poll_drained(&mut self, task: &mut Context<'_>) -> Poll<()> {
         match &mut self.way {
             Backend::Epoll(_) => Poll::Ready(()),

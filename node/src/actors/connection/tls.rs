@@ -1,4 +1,4 @@
-//! A socket whose bytes travel sealed. The handshake is over when a connection gets one.
+//! TLS on top of a client socket. The handshake is complete before a connection gets one.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::task::{Context, Poll, ready};
@@ -7,14 +7,14 @@ use almandine_tls::Session;
 
 use super::socket::{DetachedSocket, Socket};
 
-/// Bytes that are received at a time, unless a long request is awaited: more than a whole record, and less than what makes the
-/// ring leave a connection to itself.
+/// The read size, except within a large request. It exceeds one TLS record but stays below the size at which reads
+/// bypass io_uring.
 const RECORDS: usize = 24 * 1024;
 
-/// See the module.
+/// A socket with an established TLS session.
 pub(super) struct TlsSocket {
     below: Socket,
-    /// Until the connection leaves.
+    /// `None` once the socket is detached.
     session: Option<Box<Session>>,
 }
 
@@ -26,7 +26,7 @@ impl TlsSocket {
         }
     }
 
-    /// Reads what has come and has room; 0 = the peer has closed.
+    /// Reads plaintext into `buf`. Returns 0 at EOF.
     pub(super) fn poll_read(
         &mut self,
         room: &mut [u8],
@@ -42,7 +42,7 @@ impl TlsSocket {
         self.poll(take, RECORDS, task)
     }
 
-    /// Appends to `tail`, at most `most` bytes.
+    /// Appends at most `max_len` bytes of plaintext to `dest`.
     pub(super) fn poll_read_into(
         &mut self,
         tail: &mut Vec<u8>,
@@ -107,7 +107,7 @@ impl TlsSocket {
         }
     }
 
-    /// The connection with its session, for another thread.
+    /// Detaches the socket and its session so that they can move to another thread.
     pub(super) fn poll_leave(
         &mut self,
         task: &mut Context<'_>,
@@ -121,14 +121,14 @@ impl TlsSocket {
         Poll::Ready(Ok(left))
     }
 
-    /// Ready when the system has everything that was written.
+    /// Returns `Ready` once the kernel has accepted all written bytes.
     pub(super) fn poll_drained(&mut self, task: &mut Context<'_>) -> Poll<()> {
         self.below.poll_drained(task)
     }
 }
 
 impl Drop for TlsSocket {
-    /// The peer hears that this is the end, and not a cut.
+    /// Sends `close_notify`, so that the peer can distinguish a clean close from truncation.
     fn drop(&mut self) {
         if let Some(session) = &mut self.session {
             session.close(|records| self.below.try_write(records));
@@ -136,7 +136,7 @@ impl Drop for TlsSocket {
     }
 }
 
-/// An outcome that may be a full socket.
+/// Converts `Pending` to `WouldBlock`.
 fn now(polled: Poll<io::Result<usize>>) -> io::Result<usize> {
     match polled {
         Poll::Ready(outcome) => outcome,

@@ -1,17 +1,17 @@
-//! What a client is answered when nobody can say whether its write will survive.
+//! UNCERTAIN errors, which replace the replies to writes that may or may not survive.
 
 use almandine_protocol::{Value, decode};
 
 use super::outbox::Chunk;
 
-/// The answer to every request of a batch that replicas have not confirmed.
+/// The reply to every request in a batch that the replicas have not acknowledged.
 pub(super) const UNCONFIRMED: &[u8] =
     b"-UNCERTAIN The replicas in sync have not confirmed this: what was written may be kept or lost.\r\n";
-/// The answer to every request of a batch for which the disk has no room.
+/// The reply to every request in a batch that could not be persisted because the disk is full.
 pub(super) const UNWRITTEN: &[u8] =
     b"-UNCERTAIN The disk has no room for this: what was written is in memory, and may be kept or lost.\r\n";
 
-/// What happens to pub/sub messages that follow an unconfirmed write.
+/// The handling of pub/sub messages that follow an unconfirmed write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Messages {
     /// In async mode.
@@ -29,10 +29,10 @@ fn is_published(push: &Value) -> bool {
     matches!(kind, Some(b"message" | b"pmessage" | b"smessage"))
 }
 
-/// The same number of replies, each of them `answer`; pushes among them stay unless they are withheld messages.
+/// Replaces each reply in `chunks` with `error`. Pushes are kept, unless they are withheld messages.
 ///
-/// Returns `None` for a withheld message that is not part of any reply. The connection must then be closed, which is the only
-/// way to tell a subscriber that it has missed something, or a tracking client to drop its cache.
+/// Returns `None` for a withheld message that is not part of any reply. The connection must then be closed, which is
+/// the only way to make a subscriber notice the gap or a tracking client drop its cache.
 pub(super) fn instead_of(
     chunks: Vec<Chunk>,
     answer: &[u8],
@@ -47,7 +47,7 @@ pub(super) fn instead_of(
         .for_each(|chunk| bytes.extend_from_slice(chunk));
     let (mut answers, mut at) = (Vec::new(), 0);
     while at < bytes.len() {
-        // The node itself has written it: it can be read.
+        // This node encoded the replies, so decoding cannot fail.
         let decoded = decode(&bytes[at..]).ok().flatten();
         let is_message = decoded
             .as_ref()

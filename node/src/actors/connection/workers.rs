@@ -1,4 +1,4 @@
-//! The threads that carry connections.
+//! The worker threads that serve connections.
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -14,12 +14,12 @@ thread_local! {
     static SHARDS: RefCell<Option<Shards>> = const { RefCell::new(None) };
 }
 
-/// Tells the connections of this thread how to reach the keyspace.
+/// Sets the shard handles for this thread's connections.
 pub fn set_shards(handles: Shards) {
     SHARDS.with(|shards| *shards.borrow_mut() = Some(handles));
 }
 
-/// A thread that carries connections.
+/// A handle to a worker thread.
 #[derive(Debug, Clone)]
 pub struct Worker(Arc<State>);
 
@@ -30,20 +30,20 @@ struct State {
     connections: AtomicUsize,
     /// Empty until the thread runs.
     clock: OnceLock<ThreadClock>,
-    /// Nanoseconds of its processor time in which it only polled.
+    /// CPU time spent in idle busy polling.
     polling_ns: AtomicU64,
     /// See [`Worker::busy`].
     busy: AtomicU32,
-    /// See [`Worker::is_open`].
+    /// See [`Worker::is_enabled`].
     is_open: AtomicBool,
 }
 
-/// A place on a worker, free again when the connection is over.
+/// Counts a connection against a worker until it is dropped.
 #[derive(Debug)]
 pub struct ConnectionPermit(Worker);
 
 impl Worker {
-    /// The thread of `arbiter`, without connections.
+    /// Creates a worker on the thread of `arbiter`.
     pub fn new(number: usize, arbiter: ArbiterHandle) -> Self {
         let worker = Worker(Arc::new(State {
             number,
@@ -57,24 +57,24 @@ impl Worker {
         let state = worker.0.clone();
         worker.0.arbiter.spawn_fn(move || {
             if let Some(clock) = ThreadClock::of_this_thread() {
-                // Nobody else sets it.
+                // This is the only writer.
                 let _ = state.clock.set(clock);
             }
         });
         worker
     }
 
-    /// Its place among the workers; shard k lives on number k.
+    /// Returns the worker's index. Shard k runs on worker k.
     pub fn number(&self) -> usize {
         self.0.number
     }
 
-    /// Connections that it has or is about to have.
+    /// Returns the number of connections, including those still being set up.
     pub fn connections(&self) -> usize {
         self.0.connections.load(Ordering::Relaxed)
     }
 
-    /// Percent of its time that it has lately been at work.
+    /// Returns the recent CPU utilization in percent.
     pub fn busy(&self) -> u32 {
         self.0.busy.load(Ordering::Relaxed)
     }
@@ -83,7 +83,8 @@ impl Worker {
         self.0.busy.store(percent, Ordering::Relaxed);
     }
 
-    /// Whether it may be given connections at all: the first, those that carry some, and others if a processor is free for them.
+    /// Returns whether the worker may be assigned connections: it is the first, already has some, or a CPU is free for
+    /// it.
     pub fn is_open(&self) -> bool {
         self.0.is_open.load(Ordering::Relaxed)
     }
@@ -92,18 +93,18 @@ impl Worker {
         self.0.is_open.store(is_open, Ordering::Relaxed);
     }
 
-    /// Processor time that it has used for work, where the system tells.
+    /// Returns the CPU time used, excluding busy polling, if the OS reports it.
     pub fn time(&self) -> Option<Duration> {
         let polling = Duration::from_nanos(self.0.polling_ns.load(Ordering::Relaxed));
         Some(self.0.clock.get()?.time()?.saturating_sub(polling))
     }
 
-    /// It has polled so long and found nothing to do.
+    /// Records time spent in idle busy polling.
     pub(super) fn count_polling(&self, time: Duration) {
         (self.0.polling_ns).fetch_add(time.as_nanos() as u64, Ordering::Relaxed);
     }
 
-    /// A place on it.
+    /// Assigns a connection to this worker.
     pub fn permit(&self) -> ConnectionPermit {
         self.0.connections.fetch_add(1, Ordering::Relaxed);
         ConnectionPermit(self.clone())
@@ -111,12 +112,11 @@ impl Worker {
 }
 
 impl ConnectionPermit {
-    /// Whose place it is.
     pub(super) fn worker(&self) -> &Worker {
         &self.0
     }
 
-    /// Has a connection begun on the thread; false = the thread has ended.
+    /// Runs `start` on the worker's thread. Returns `false` if the thread has stopped.
     pub fn run(self, begin: impl FnOnce(Shards, ConnectionPermit) + Send + 'static) -> bool {
         let worker = self.0.clone();
         worker.0.arbiter.spawn_fn(move || {

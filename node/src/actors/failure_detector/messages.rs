@@ -1,4 +1,4 @@
-//! What the `FailureDetectorActor` is told.
+//! Messages to and from `FailureDetectorActor`.
 
 use actix::{Message, Recipient};
 use almandine_cluster::dataset::{Lineage, Provenance};
@@ -9,45 +9,39 @@ use almandine_cluster::topology::Change;
 
 use crate::actors::shard::messages::PauseWrites;
 
-/// The topology, the voters, the leader or this node's name is another one. Sent by `ConfigActor`.
+/// The topology, the voters, the Raft leader or this node's ID has changed. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct Reconfigured {
-    /// This node.
     pub myself: NodeId,
-    /// How often it was started.
+    /// The number of times this node has been started.
     pub start: u64,
     /// Where its data came from, according to the metadata store.
     pub provenance: Provenance,
-    /// What it knows of the log.
+    /// The node's current view of the Raft log.
     pub log_view: LogView,
 }
 
-/// A node has said something to the detector, within this cluster and its generation. Sent by `ConfigActor`.
+/// A failover message from a peer in the same cluster and generation. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct Heard {
-    /// Who.
     pub from: NodeId,
-    /// What.
     pub message: Box<failover::Message>,
 }
 
-/// The first link to a node stands, or the last one is gone. Sent by `ConfigActor`.
+/// The first link to a peer is up, or the last one is lost. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Linked {
-    /// To whom.
     pub node: NodeId,
-    /// Whether there is one.
     pub is_up: bool,
 }
 
-/// The process that a node was is known to have ended. Sent by `ConfigActor`.
+/// A peer's process is known to have exited. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct ProcessEnded {
-    /// Whose.
     pub node: NodeId,
 }
 
@@ -55,107 +49,100 @@ pub struct ProcessEnded {
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct ProcessReplaced {
-    /// Which node.
     pub node: NodeId,
 }
 
-/// How the node's data stand is to be looked at: its files are read, or the stream of its primary has ended. Sent by `ConfigActor` and
-/// by the link to the primary.
+/// The state of the dataset has changed: it has been loaded, or the link to the primary is up or down. Sent by
+/// `ConfigActor` and `PrimaryLinkActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct DataChanged;
 
-/// A client wants this replica to take over from its primary, without loss. Sent by `ConfigActor`; answered by
+/// A client requests a lossless handover from the primary to this replica. Sent by `ConfigActor`; the reply is
 /// [`DetectorReport::HandedOver`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct HandOver {
-    /// Comes back with the answer.
+    /// The request ID, returned in the reply.
     pub client: u64,
     /// [`DetectorReport::ForceFailover`] follows if the primary is down.
     pub is_forced_if_down: bool,
 }
 
-/// A client has said CLUSTER FAILOVER FORCE or TAKEOVER to this node. Sent by `ConfigActor`; answered by
+/// A client has run CLUSTER FAILOVER FORCE or TAKEOVER. Sent by `ConfigActor`; the reply is
 /// [`DetectorReport::ForceFailover`] or [`DetectorReport::HandedOver`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Forced {
-    /// Comes back with the answer.
+    /// The request ID, returned in the reply.
     pub client: u64,
-    /// Which of the two.
+    /// TAKEOVER rather than FORCE.
     pub is_takeover: bool,
 }
 
-/// A client wants the hand-over given up that is under way. Sent by `ConfigActor`; answered by
-/// [`DetectorReport::HandedOver`].
+/// A client aborts the handover in progress. Sent by `ConfigActor`; the reply is [`DetectorReport::HandedOver`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Abort {
-    /// Comes back with the answer.
+    /// The request ID, returned in the reply.
     pub client: u64,
 }
 
-/// The node is about to end: if it leads a shard, somebody else is to. Sent by `NodeActor` through `ConfigActor`.
+/// Hands the primary role to another node before a shutdown. Sent by `NodeActor` through `ConfigActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub enum Depart {
-    /// Have the shard handed over.
+    /// Starts the handover, if this node is a primary.
     Begin {
-        /// Comes back with the answer.
+        /// Identifies the shutdown attempt in the reply.
         number: u64,
-        /// How long it may take.
+        /// The time limit for the handover.
         patience_ms: u64,
-        /// Who waits for it.
         tell: Recipient<HasDeparted>,
     },
-    /// The node does not end after all: no answer is waited for.
+    /// The shutdown was cancelled, so no reply is needed.
     GiveUp,
 }
 
-/// The parameters are others. Sent by `ConfigActor`.
+/// The parameters have changed. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Configure;
 
-/// Whether somebody else leads the shard now. The answer to [`Depart`].
+/// The reply to [`PrepareShutdown`], with the result of the handover.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct HasDeparted {
-    /// As it was asked.
+    /// The shutdown attempt from the request.
     pub number: u64,
-    /// What came of it.
     pub departed: Departed,
 }
 
-/// What the failure detector has found, or wants done. Sent to the `ConfigActor`.
+/// An observation or request from the failure detector to `ConfigActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub enum DetectorReport {
     /// A message for another node.
     SendToPeer {
-        /// To whom.
         to: NodeId,
-        /// What.
         message: failover::Message,
     },
-    /// This is to be decided.
+    /// A change to propose to Raft.
     Propose(Change),
-    /// This dead member is to be removed.
+    /// A dead member to remove.
     Remove(NodeId),
-    /// What is thought of other nodes, or whether this one may act as a primary, has changed; it stands in
+    /// Peer reachability or this node's lease has changed. The new state is in
     /// [`Cluster`](almandine_engine::cluster::Cluster).
     VerdictsChanged,
-    /// A [`HandOver`] is done, or not.
+    /// A [`HandOver`] has succeeded or failed.
     HandedOver {
-        /// Whose.
+        /// The request ID.
         client: u64,
-        /// What came of it.
         outcome: Result<(), Refusal>,
     },
     /// A client wants this node promoted without the primary's help.
     ForceFailover {
-        /// Whose.
+        /// The request ID.
         client: u64,
         /// TAKEOVER rather than FORCE.
         is_takeover: bool,
@@ -164,15 +151,15 @@ pub enum DetectorReport {
     },
     /// The provenance of the node's data has changed and must be persisted.
     Synced(Lineage),
-    /// For the shard.
+    /// Forwarded to the shard.
     AcceptData,
-    /// For the shard.
+    /// Forwarded to the shard.
     PauseWrites(PauseWrites),
-    /// For the shard.
+    /// Forwarded to the shard.
     ResumeWrites,
 }
 
-/// Time has passed. Sent by `ConfigActor`, so that their thread wakes once for both.
+/// A timer tick. Sent by `ConfigActor`, so that the thread wakes once for both actors.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Tick;

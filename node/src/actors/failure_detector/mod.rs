@@ -1,12 +1,15 @@
-//! Who is there: heartbeats to other nodes, leases, and who is to follow a primary that is gone. Started by `ConfigActor` beside
-//! itself, on an arbiter that runs no commands: a slow command is no failure. Keeps the time for
-//! [`Failover`], which decides; what it decides `ConfigActor` carries out.
+//! Heartbeats, leases and failover.
+//!
+//! `ConfigActor` starts `FailureDetectorActor` on the config thread, which runs no commands, so a slow command does not
+//! look like a failure. The actor owns the [`Failover`] state machine and the dataset's provenance, and supplies the
+//! time. It accepts the messages in `messages.rs` and `WritesPaused`, and reports decisions to `ConfigActor`, which
+//! carries them out. If it stops, the process exits.
 //!
 //! ```text
-//!   ConfigActor ── Reconfigured, Heard, Linked, HandOver ──▶ Failover ── DetectorReport ──▶ ConfigActor
-//!   the node's replication ── how its data stands ──▶            └── PauseWrites, ResumeWrites ──▶ ShardActor
-//!                                                                └── authority ──▶ Cluster, which shards look at
-//!   NodeActor ── Depart ──▶ ConfigActor ── Depart ──▶ Failover ── HasDeparted ──▶ NodeActor
+//!   ConfigActor ── Reconfigured, PeerMessage, LinkChanged, HandOver ──▶ Failover ── DetectorReport ──▶ ConfigActor
+//!   replication ── state of the dataset ──▶                                ├── PauseWrites, ResumeWrites ──▶ ShardActor
+//!                                                                          └── lease ──▶ Cluster, read by the shards
+//!   NodeActor ── PrepareShutdown ──▶ ConfigActor ──▶ Failover ── ShutdownReady ──▶ NodeActor
 //! ```
 
 mod inputs;
@@ -41,20 +44,20 @@ use super::shard::messages::PauseWrites;
 use crate::actors::gate::Gates;
 use crate::actors::shard::messages::WritesPaused;
 
-/// Mailbox; bounds `send` only.
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 4096;
-/// How often the clock is looked at.
+/// The interval between ticks.
 const TICK: Duration = Duration::from_millis(25);
 
-/// Where the detector is reached once it runs: in a cluster, or a replication group.
+/// The failure detector's address. Set once it starts, and only in a cluster or replication group.
 pub type DetectorAddress = Arc<OnceLock<Addr<FailureDetectorActor>>>;
 
-/// See the module.
+/// Drives the failover state machine.
 pub struct FailureDetectorActor {
     node: Arc<Node>,
     gates: Arc<Gates>,
     config: Recipient<DetectorReport>,
-    /// Once it is started.
+    /// Set when the actor starts.
     me: Option<Addr<Self>>,
     failover: Option<Failover>,
     myself: Option<NodeId>,
@@ -64,13 +67,13 @@ pub struct FailureDetectorActor {
     /// Nodes whose process has exited and that have not connected since.
     exited: BTreeSet<NodeId>,
     authority: Authority,
-    /// Who waits to hear that somebody else leads.
+    /// The shutdown attempt that is waiting for a handover, and the actor to notify.
     departing: Option<(u64, Recipient<HasDeparted>)>,
     _exit_guard: ExitGuard,
 }
 
 impl FailureDetectorActor {
-    /// Tells `config` what it finds.
+    /// Creates a failure detector that reports to `config`.
     pub fn new(
         node: Arc<Node>,
         gates: Arc<Gates>,
@@ -188,7 +191,7 @@ impl FailureDetectorActor {
         }
     }
 
-    /// Whether the node may act as a primary is seen by shards at once; `ConfigActor` hears when that begins or ends.
+    /// Publishes the lease to the shards immediately, and notifies `ConfigActor` when it is gained or lost.
     fn tell_authority(&mut self, authority: Authority) {
         if let Some(cluster) = &self.node.cluster {
             cluster.set_lease(match authority {
@@ -211,7 +214,7 @@ impl FailureDetectorActor {
         }
     }
 
-    /// Replies wait for these from now on: who may succeed this primary.
+    /// Makes replies wait for acknowledgements from `replicas`, the nodes that may be promoted.
     fn await_replicas(&self, replicas: BTreeSet<NodeId>) {
         let names: Vec<String> = replicas
             .iter()
@@ -226,11 +229,11 @@ impl FailureDetectorActor {
         self.gates.tell();
     }
 
-    /// How far the replicas of this primary are.
+    /// Reports the replicas' progress to the state machine, if this node is a primary.
     fn look_at_stream(&mut self) {
         if self.leads() {
             let node = &self.node;
-            // First they: nobody is to seem to have more than there is.
+            // Read the replicas' offsets first, so that none appears to be ahead of the journal.
             let replicas = node.replication.confirmed();
             let offset = node.journal.offset();
             let links = node.replication.replicas();
@@ -286,7 +289,7 @@ impl FailureDetectorActor {
         }
     }
 
-    /// A voter that waits for the end of a lease does not wait for longer.
+    /// Schedules an extra tick if a lease that this voter is waiting out expires before the next one.
     fn tick_between(&self, ctx: &mut Context<Self>) {
         let promises_at = self.failover.as_ref().and_then(Failover::promises_at);
         let left = promises_at.and_then(|at| at.checked_sub(self.node.uptime_ms()));
@@ -296,7 +299,7 @@ impl FailureDetectorActor {
         }
     }
 
-    /// The primary stands still at this offset: when this replica has come there it is to take over at once.
+    /// Refreshes the data state as soon as this replica reaches `offset`, where the primary has paused for a handover.
     fn look_when_at(&self, offset: u64, ctx: &mut Context<Self>) {
         let node = self.node.clone();
         let coming = poll_fn(move |task| {
@@ -305,7 +308,7 @@ impl FailureDetectorActor {
                 false => Poll::Pending,
             }
         });
-        // It gives up then.
+        // The primary aborts the handover after this time.
         let patience = Duration::from_millis(failover::HAND_OVER_MS);
         let coming = tokio::time::timeout(patience, coming).into_actor(self);
         ctx.spawn(coming.map(|_, me, _| me.look_at_own()));
@@ -316,14 +319,15 @@ impl FailureDetectorActor {
         log_view.is_some_and(|(log_view, myself)| log_view.topology.leads(myself))
     }
 
-    /// The shard that this node is in, in the topology that says so.
+    /// Returns this node's shard and the topology that contains it.
     fn own_shard(&self) -> Option<(&Shard, &Topology)> {
         let topology = &self.log_view.as_ref()?.topology;
         let shard = topology.member(self.myself?)?.shard;
         Some((topology.shards().get(&shard)?, topology))
     }
 
-    /// Whether it is the stream of whom the log names: that of the primary before it may flow for a moment longer.
+    /// Returns whether `upstream` is the primary named in the Raft log. The link to the previous primary may briefly
+    /// remain up.
     fn names_as_primary(&self, upstream: &Upstream) -> bool {
         let own = self.own_shard();
         let primary = own.and_then(|(shard, topology)| topology.member(shard.primary));
@@ -335,7 +339,7 @@ impl FailureDetectorActor {
         })
     }
 
-    /// How the node's data stands, if it has read its files.
+    /// Reports the state of the dataset to the state machine, once it is loaded.
     fn look_at_own(&mut self) {
         let (node, replication) = (&self.node, &self.node.replication);
         let (Some(cluster), Some(log_view), Some(myself)) =
@@ -434,12 +438,12 @@ impl Handler<Reconfigured> for FailureDetectorActor {
             self.own = None;
             self.dataset = Dataset::new(provenance);
             let (settings, now) = (inputs::settings(&self.node.params()), self.now());
-            // It has a new name, and nobody to wait for.
+            // A node with a new ID has no replicas to wait for.
             self.await_replicas(BTreeSet::new());
             self.failover = Some(Failover::new(myself, start, settings, now));
         }
         self.log_view = Some(log_view.clone());
-        // Whoever is named as the primary may be throwing away what it has at this moment.
+        // A node that has just been named primary may be discarding its data at this moment.
         self.look_at_own();
         self.handle_event(Event::Changed(log_view));
     }
@@ -460,7 +464,7 @@ impl Handler<Heard> for FailureDetectorActor {
         let compares =
             is_sibling && matches!(&message, Message::Ping(ping) if ping.claim.is_none());
         if compares || matches!(message, Message::HandOver(_)) {
-            // Whether it has all that the other one names is a matter of this moment, and so is what it throws away.
+            // The reply must reflect the current offset and whether the data is being discarded.
             self.look_at_own();
         }
         self.handle_event(Event::Received { from, message });
@@ -574,7 +578,7 @@ impl Handler<WritesPaused> for FailureDetectorActor {
     type Result = ();
 
     fn handle(&mut self, WritesPaused { round, offset }: WritesPaused, _: &mut Context<Self>) {
-        // It may have begun to lead after the last look.
+        // The node may have become primary since the last refresh.
         self.look_at_own();
         let term = self.own.map_or(0, |own| own.position.term);
         let position = Position { term, offset };

@@ -6,7 +6,7 @@ use almandine_cluster::frame::Publish;
 use almandine_engine::journal::{Awaited, Verdict};
 use tracing::warn;
 
-/// Bytes held at most. A publisher that waits for its replies is slowed down long before this.
+/// The maximum number of bytes held. A publisher that waits for its replies is slowed down long before this.
 const BYTES_MAX: usize = 256 << 20;
 
 /// A queue in the order of publication.

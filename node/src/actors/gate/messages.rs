@@ -1,9 +1,9 @@
-//! What a `GateActor` is told.
+//! Messages that `ReplyGateActor` accepts.
 
 use actix::Message;
 
-/// A watermark of the journal has moved, or what replies wait for has changed. Sent by
-/// [`Gates::tell`](super::Gates::tell) to whom it concerns.
+/// A journal watermark has advanced, or the durability requirement has changed. Sent by
+/// [`ReplyGates::notify`](super::ReplyGates::notify).
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Advanced;

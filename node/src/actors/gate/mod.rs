@@ -1,6 +1,8 @@
-//! Replies that wait until the journal is safe. Started by `NodeActor`, one on each worker's thread; owns the list of the
-//! connections of this thread that hold replies back; hears of every advance of the watermarks and wakes who may go on, and from
-//! time to time those who wait for long. On a durable primary it also holds the pub/sub messages for other nodes.
+//! The reply gate: wakes connections whose replies wait for a write to be persisted or replicated.
+//!
+//! `NodeActor` starts one `ReplyGateActor` on each worker thread. It owns that thread's list of waiting connections
+//! and, on a durable primary, the held pub/sub messages for other nodes. It accepts `Advanced`, and also wakes
+//! connections that have waited past `ack-timeout`. If it stops, the process exits.
 
 mod broadcasts;
 pub mod messages;
@@ -21,20 +23,20 @@ use self::broadcasts::HeldBroadcasts;
 use self::messages::Advanced;
 use super::exit_guard::ExitGuard;
 
-/// Mailbox; bounds `send` only.
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 1024;
-/// How often the clock goes on by which replies wait, and after how many times they are looked at.
+/// The resolution of the clock that times out held replies.
 const TICK: Duration = Duration::from_millis(250);
 
 thread_local! {
     static WAITING: RefCell<Waiting> = RefCell::default();
 }
 
-/// The connections of this thread that hold replies back.
+/// The connections of this thread that are holding replies.
 #[derive(Default)]
 struct Waiting {
-    /// In the order of the offsets, but for batches that overtook each other between threads, which then wait a little
-    /// longer than they must.
+    /// In offset order, except for batches that were reordered between threads, which wait slightly longer than
+    /// necessary.
     list: VecDeque<Waits>,
     broadcasts: HeldBroadcasts,
     shown: Shown,
@@ -67,12 +69,13 @@ struct Waits {
     waker: Waker,
 }
 
-/// Whether connections of a thread hold replies back: the threads of others need not be woken for nothing.
+/// Whether a thread has held replies, so that threads without any are not woken.
 #[derive(Debug, Clone, Default)]
 pub struct Shown(Arc<AtomicBool>);
 
 impl Shown {
-    /// Asked after a watermark has moved. Whoever is not seen here looks at the watermarks after [`wait`], and sees it.
+    /// Reads the flag after a watermark has advanced. A waiter that this misses sees the new watermark when it checks
+    /// after [`wait`].
     pub fn get(&self) -> bool {
         fence(Ordering::SeqCst);
         self.0.load(Ordering::Relaxed)
@@ -84,8 +87,8 @@ impl Shown {
     }
 }
 
-/// The connection behind `waker` holds replies back until the journal is safe as `awaited` says. It may have become so by now,
-/// which the caller looks at next. Returns the moment, for [`oldest`].
+/// Registers `waker` to be woken when `barrier` is resolved. The caller must then check the barrier again, as it may
+/// have been resolved already. Returns the current tick, for comparison with [`timeout_cutoff`].
 pub fn wait(awaited: Awaited, waker: Option<&Waker>) -> u64 {
     WAITING.with_borrow_mut(|waiting| {
         let since = waiting.clock;
@@ -99,8 +102,8 @@ pub fn wait(awaited: Awaited, waker: Option<&Waker>) -> u64 {
     })
 }
 
-/// Sends `messages` to the other nodes once the journal is safe as `awaited` says, or never if it does not become so.
-/// Without `awaited` they wait only for earlier messages.
+/// Sends `messages` to the other nodes once `barrier` is confirmed, and drops them if it never is. Without a barrier
+/// they wait only for earlier messages.
 pub fn broadcast(node: &Node, awaited: Option<Awaited>, messages: Vec<Publish>) {
     WAITING.with_borrow_mut(|waiting| {
         if awaited.is_none() && waiting.broadcasts.is_empty() {
@@ -125,33 +128,31 @@ pub fn broadcast(node: &Node, awaited: Option<Awaited>, messages: Vec<Publish>) 
     });
 }
 
-/// What waits since before this moment waits for longer than `timeout_ms`.
+/// Returns the tick before which a held reply has waited longer than `timeout_ms`.
 pub fn oldest(timeout_ms: u64) -> u64 {
     let ticks = timeout_ms.div_ceil(TICK.as_millis() as u64);
     WAITING.with_borrow(|waiting| waiting.clock.saturating_sub(ticks))
 }
 
-/// The gates of all threads.
+/// The reply gates of all workers.
 #[derive(Debug, Default)]
 pub struct Gates(OnceLock<Vec<Gate>>);
 
-/// One of them.
+/// A handle to one worker's reply gate.
 #[derive(Debug)]
 pub struct Gate {
-    /// The gate.
     pub gate: Recipient<Advanced>,
-    /// Whether anybody waits there.
     pub shown: Shown,
 }
 
 impl Gates {
-    /// All threads stand.
+    /// Registers the gates once all workers are running.
     pub fn set(&self, gates: Vec<Gate>) {
-        // A second tree in one process would be a bug of the caller; the first keeps the line.
+        // Only one node runs per process; a second call is ignored.
         let _ = self.0.set(gates);
     }
 
-    /// A watermark of the journal has moved, or what replies wait for has changed: whoever waits looks at it.
+    /// Notifies the gates with waiters that a watermark has advanced or the durability requirement has changed.
     pub fn tell(&self) {
         let gates = self.0.get().into_iter().flatten();
         for gate in gates.filter(|gate| gate.shown.get()) {
@@ -160,17 +161,17 @@ impl Gates {
     }
 }
 
-/// See the module.
+/// Wakes the waiting connections of one worker.
 pub struct GateActor {
     node: Arc<Node>,
     shown: Shown,
-    /// When the clock went on last.
+    /// When the clock last advanced.
     ticked: Instant,
     _exit_guard: ExitGuard,
 }
 
 impl GateActor {
-    /// The gate of one worker, which shows in `shown` whether anybody waits.
+    /// Creates a gate that publishes in `has_waiters` whether it needs notifications.
     pub fn new(node: Arc<Node>, shown: Shown, exit_guard: ExitGuard) -> Self {
         GateActor {
             node,
@@ -182,10 +183,10 @@ impl GateActor {
 }
 
 impl GateActor {
-    /// Those who wait for replicas for long may have to give up. They stay in the list: it may be something else that they wait
-    /// for.
+    /// Wakes connections whose wait for replicas has timed out. They stay in the list, because they may be waiting for
+    /// something else.
     fn tick(&mut self) {
-        // After the process has stood still all ticks that it missed come at once. It has not waited for replicas meanwhile.
+        // After a process stall, all missed ticks fire at once. That time must not count toward the timeout.
         if self.ticked.elapsed() < TICK / 2 {
             return;
         }
@@ -216,7 +217,7 @@ impl Actor for GateActor {
             waiting.shown = self.shown.clone();
             waiting.shown.set(!waiting.is_empty());
         });
-        // Only members wait for replicas.
+        // Only members of a cluster or group wait for replicas.
         if self.node.cluster.is_some() {
             ctx.run_interval(TICK, |me, _| me.tick());
         }

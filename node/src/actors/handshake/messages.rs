@@ -1,4 +1,4 @@
-//! What the `HandshakeActor` is told.
+//! Messages that `HandshakeActor` accepts.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -6,31 +6,28 @@ use std::os::fd::OwnedFd;
 use actix::Message;
 use almandine_tls::Session;
 
-/// Have the handshake of this connection. Sent by whoever has accepted or made it.
+/// Performs the TLS handshake of a connection. Sent by the actor that accepted or dialled it.
 #[derive(Message)]
 #[rtype(result = "io::Result<Established>")]
 pub struct Handshake {
-    /// TCP.
+    /// A connected TCP socket.
     pub socket: OwnedFd,
-    /// Its end of the conversation.
     pub session: Box<Session>,
 }
 
-/// The handshake is over: what is sent and received from now on is the session's.
+/// A connection whose handshake is complete. All further I/O must go through the session.
 pub struct Established {
-    /// The same connection.
     pub socket: OwnedFd,
-    /// The same session.
     pub session: Box<Session>,
 }
 
-/// Nothing. It is answered when the handshakes that were asked for before have begun.
+/// A no-op, whose reply shows that all earlier handshakes have started.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Turn;
 
-/// Look whether the files of certificates and keys have changed, and from now on as often as the parameters say. Sent by
-/// `ConfigActor`, and after SIGHUP.
+/// Reloads changed certificate and key files and restarts the automatic reload timer. Sent by `ConfigActor` and on
+/// SIGHUP.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Reload;

@@ -1,6 +1,8 @@
-//! Handshakes of TLS. Started by the first who needs one, on a thread of its own: one takes as long as hundreds of requests, so
-//! neither those who serve clients nor those who keep the cluster have any. Owns each connection until its handshake is over;
-//! looks after the files of certificates and keys.
+//! TLS handshakes and certificate reloading.
+//!
+//! [`Handshakes`] starts `HandshakeActor` on first use. It has a dedicated thread because a handshake costs as much as
+//! hundreds of requests and would delay clients or heartbeats. The actor owns each connection until its handshake
+//! completes, and accepts `Handshake`, `Barrier` and `Reload`. If it stops, the process exits.
 
 pub mod messages;
 
@@ -25,22 +27,22 @@ use self::messages::{Established, Handshake, Reload, Turn};
 use super::exit_guard::{Child, ChildExited, ExitGuard};
 use super::stream::Stream;
 
-/// How long a handshake may take.
+/// The time limit for a handshake.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Bytes that are read at a time.
+/// The size of the read buffer in bytes.
 const READ: usize = 8 * 1024;
-/// Mailbox; bounds `send` only.
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 1024;
 
-/// See the module.
+/// Performs TLS handshakes and reloads certificates.
 pub struct HandshakeActor {
     node: Arc<Node>,
-    /// The next look at the files.
+    /// The timer for the next automatic reload.
     look: Option<SpawnHandle>,
     _exit_guard: ExitGuard,
 }
 
-/// How connections of this node become ones over TLS. From any thread.
+/// A handle for performing TLS handshakes from any thread.
 #[derive(Clone)]
 pub struct Handshakes {
     node: Arc<Node>,
@@ -55,7 +57,7 @@ impl fmt::Debug for Handshakes {
 }
 
 impl Handshakes {
-    /// Those of `node`, one for a process; `parent` hears if the actor dies.
+    /// Creates the node's handle, once per process. `parent` is notified if the actor exits.
     pub fn new(node: Arc<Node>, parent: Recipient<ChildExited>) -> Self {
         Handshakes {
             node,
@@ -64,12 +66,12 @@ impl Handshakes {
         }
     }
 
-    /// Has certificates and keys loaded anew; false = the actor was not started yet.
+    /// Requests a reload of the certificates and keys. Returns `false` if the actor has not been started.
     pub fn reload(&self) -> bool {
         self.actor.get().map(|to| to.do_send(Reload)).is_some()
     }
 
-    /// The actor, which is started if it is not there.
+    /// Returns the actor, starting it if necessary.
     pub fn actor(&self) -> &Addr<HandshakeActor> {
         self.actor.get_or_init(|| {
             let node = self.node.clone();
@@ -82,7 +84,7 @@ impl Handshakes {
         })
     }
 
-    /// Whether there is a certificate to be shown.
+    /// Returns whether a certificate is loaded.
     pub(super) fn are_ready(&self) -> bool {
         self.node.tls.current().is_some()
     }
@@ -98,19 +100,19 @@ impl Handshakes {
         established.map_err(io::Error::other)?
     }
 
-    /// A client has connected to the port for TLS.
+    /// Performs the server handshake with a client.
     ///
     /// # Errors
-    /// It does not speak TLS, shows no certificate that is good enough, or is gone.
+    /// Fails if the peer does not use TLS, presents no acceptable certificate, or disconnects.
     pub async fn accept_client(&self, socket: OwnedFd) -> io::Result<Established> {
         let session = self.credentials()?.accept_client();
         self.shake(socket, session.map_err(io::Error::other)?).await
     }
 
-    /// A node has connected to the bus.
+    /// Performs the server handshake with a peer on the cluster bus.
     ///
     /// # Errors
-    /// As [`Handshakes::accept_client`].
+    /// See [`Handshakes::accept_client`].
     pub(super) async fn accept_member(&self, stream: TcpStream) -> io::Result<Stream> {
         let credentials = self.credentials()?;
         let session = credentials.accept_member().map_err(io::Error::other)?;
@@ -120,10 +122,10 @@ impl Handshakes {
         Stream::open(established.socket, false, Some(established.session))
     }
 
-    /// We have connected to `host`.
+    /// Performs the client handshake on a connection to `host`.
     ///
     /// # Errors
-    /// As [`Handshakes::accept_client`], for whoever is there.
+    /// See [`Handshakes::accept_client`].
     pub(super) async fn dial(&self, stream: TcpStream, host: &str) -> io::Result<Stream> {
         let session = self.credentials()?.dial(host).map_err(io::Error::other)?;
         let established = self.shake(stream.into_std()?.into(), session).await?;

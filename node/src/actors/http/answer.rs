@@ -1,4 +1,4 @@
-//! What is answered to whom.
+//! Routes and authorizes HTTP requests.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const PLAIN: &str = "text/plain";
 const ALLOWED: &str = "Allow: GET, HEAD, OPTIONS";
 const CHALLENGE: &str = "WWW-Authenticate: Basic realm=\"Almandine\", charset=\"UTF-8\"";
 
-/// What is there beside the questions of load balancers.
+/// The endpoints other than health checks.
 enum Figures {
     Page,
     Status,
@@ -85,7 +85,7 @@ pub(super) async fn answer(context: &HttpContext, request: &Request, peer: IpAdd
     }
 }
 
-/// The same status to every method: load balancers use all of them.
+/// Builds a health check response. The status is the same for every method, because load balancers use all of them.
 fn health(request: &Request, answer: &Answer) -> Response {
     let status = match answer.ok {
         true => Status::OK,
@@ -138,7 +138,7 @@ async fn show(context: &HttpContext, request: &Request, figures: Figures) -> Res
     Response::text(Status::OK, style.content_type(), text)
 }
 
-/// What `/metrics` was answered last. Who asks again before there is another report gets the same.
+/// The last `/metrics` body, reused until there is a new shard report.
 pub(super) struct Rendered {
     report: Arc<ShardReport>,
     style: Style,
@@ -146,7 +146,7 @@ pub(super) struct Rendered {
 }
 
 impl HttpContext {
-    /// The text of this report, if that is fresh and was told before.
+    /// Returns the cached body for this report and format, if the report is still fresh.
     fn rendered(
         &self,
         (report, age): &(Arc<ShardReport>, Duration),

@@ -1,5 +1,5 @@
-//! Who is connected. When too many come, who has waited longest with an unfinished request, or with none, makes room: those who
-//! ask at once are always heard.
+//! Limits the number of HTTP connections. At the limit, the one that has gone longest without a complete request is
+//! closed, so slow clients cannot lock out prompt ones.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,37 +8,37 @@ use std::rc::Rc;
 use almandine_engine::process::open_files::HTTP_CONNECTIONS_MAX;
 use tokio::task::AbortHandle;
 
-/// See the module.
+/// The open HTTP connections.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionTable(Rc<RefCell<Register>>);
 
 #[derive(Debug, Default)]
 struct Register {
-    /// By when they were heard last: counted, not timed.
+    /// Connections that are waiting for a request, by sequence number, oldest first.
     waiting: BTreeMap<u64, AbortHandle>,
-    /// Those that are being answered.
+    /// The number of connections with a response in progress.
     served: usize,
     count: u64,
 }
 
-/// The place of a connection; free when it is dropped.
+/// A connection's entry in the table, removed on drop.
 #[derive(Debug)]
 pub(super) struct ConnectionSlot {
     register: Rc<RefCell<Register>>,
-    /// Its number among those that wait, and its task; none = it is being answered.
+    /// The connection's key in `waiting`, or `None` while a response is in progress.
     waits: Option<u64>,
     task: Option<AbortHandle>,
 }
 
 impl ConnectionTable {
-    /// Runs a connection, which is given its place.
+    /// Spawns a connection's task, evicting another connection if the table is full.
     pub(super) fn admit<F: Future<Output = ()> + 'static>(
         &self,
         visit: impl FnOnce(ConnectionSlot) -> F,
     ) {
         let mut register = self.0.borrow_mut();
         if register.waiting.len() + register.served >= HTTP_CONNECTIONS_MAX {
-            // All are being answered: there is a time limit for that.
+            // If every connection is responding, reject the new one. Responses have a timeout.
             let Some((_, task)) = register.waiting.pop_first() else {
                 return;
             };
@@ -57,7 +57,7 @@ impl ConnectionTable {
 }
 
 impl ConnectionSlot {
-    /// A request is whole: the connection stays until it is answered.
+    /// Protects the connection from eviction while it responds.
     pub(super) fn begin_answer(&mut self) {
         let mut register = self.register.borrow_mut();
         if let Some(number) = self.waits.take() {
@@ -66,7 +66,7 @@ impl ConnectionSlot {
         }
     }
 
-    /// It is: the next one is waited for.
+    /// Marks the connection as waiting for its next request.
     pub(super) fn end_answer(&mut self) {
         let mut register = self.register.borrow_mut();
         if let Some(task) = self.task.take() {

@@ -1,10 +1,12 @@
-//! HTTP for load balancers, Prometheus and browsers. Started by `NodeActor` on a thread of its own, if there is a port for it.
-//! Owns the sockets; what it says is made by `monitoring` of the engine.
+//! The HTTP server for load balancers, Prometheus and browsers. The engine's `monitoring` module renders the content.
+//!
+//! `NodeActor` starts `HttpActor` on a dedicated thread if `http-port` is set. It owns the HTTP sockets and accepts no
+//! messages. If it stops, `NodeActor` restarts it.
 //!
 //! ```text
-//!   accept ──▶ visitor.rs: one connection, a task ── request.rs ──▶ answer.rs ──▶ response.rs
-//!                 ▲                                                    │
-//!   connection_table.rs: who must go when too many come                └── reports.rs ── Report, once a second ──▶ ShardActor
+//!   accept ──▶ connection.rs: one task each ── request.rs ──▶ routes.rs ──▶ response.rs
+//!                 ▲                                              │
+//!   connection_table.rs: enforces the connection limit           └── reports.rs ── Report, once a second ──▶ ShardActor
 //! ```
 
 mod answer;
@@ -38,21 +40,21 @@ use super::listener::bind_all;
 use super::shard::ShardActor;
 use crate::actors::shard;
 
-/// Pause after an accept that failed (out of descriptors): accepting at once would spin.
+/// Delay after a failed accept (out of file descriptors), to avoid a busy loop.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// The bound sockets; none if there is no port.
+/// The listening sockets. Empty if `http-port` is not set.
 #[derive(Debug, Default)]
 pub struct Sockets(Vec<std::net::TcpListener>);
 
-/// See the module.
+/// Accepts and serves HTTP connections.
 pub struct HttpActor {
     sockets: Sockets,
     context: Rc<HttpContext>,
     _exit_guard: ExitGuard,
 }
 
-/// What all connections share.
+/// State shared by all HTTP connections.
 struct HttpContext {
     node: Arc<Node>,
     shards: Arc<shard::Shared>,
@@ -66,12 +68,12 @@ impl Sockets {
     /// Binds every address of `http-bind`.
     ///
     /// # Errors
-    /// The address that could not be bound, and why.
+    /// Fails if an address cannot be bound.
     pub fn bind(params: &Params) -> Result<Sockets, String> {
         if params.http_port == 0 {
             return Ok(Sockets::default());
         }
-        // By the rules for clients, at other addresses.
+        // Reuse the binding rules of the client port, with different addresses.
         let there = Params {
             bind: params.http_bind.clone(),
             ..params.clone()
@@ -79,15 +81,14 @@ impl Sockets {
         bind_all(&there, params.http_port).map(Sockets)
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The same sockets once more, for an actor that is started again.
+    /// Duplicates the sockets, so that the actor can be restarted.
     ///
     /// # Errors
-    /// There is no descriptor left.
+    /// Fails if the process is out of file descriptors.
     pub fn try_clone(&self) -> io::Result<Sockets> {
         let sockets = self.0.iter().map(std::net::TcpListener::try_clone);
         sockets.collect::<io::Result<_>>().map(Sockets)
@@ -95,7 +96,7 @@ impl Sockets {
 }
 
 impl HttpActor {
-    /// Answers on `sockets` once it is started.
+    /// Creates an actor that serves `sockets` once started.
     pub fn new(
         node: Arc<Node>,
         shards: Arc<shard::Shared>,

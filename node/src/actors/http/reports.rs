@@ -1,5 +1,5 @@
-//! What the thread of the keys has said last. It is asked at most once a second, whoever asks here how often, and is not waited
-//! for while it is busy.
+//! Caches the shard's report. The shard is queried at most once a second regardless of the request rate, and a stale
+//! report is used while it is busy.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -14,22 +14,22 @@ use tokio::time::timeout;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::Report;
 
-/// Until it is this old a report is good.
+/// The age up to which a report is reused.
 pub(super) const FRESH: Duration = Duration::from_millis(950);
-/// How long a new one is waited for before the last one must do.
+/// How long to wait for a new report before using a stale one.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-/// See the module.
+/// The report cache.
 pub(super) struct Reports(Rc<Inner>);
 
 struct Inner {
     shard: Addr<ShardActor>,
     latest: watch::Sender<Option<Latest>>,
-    /// Whether an answer is on its way, with distributions and without.
+    /// Whether a query is in flight, for each [`Detail`].
     is_asked: [Cell<bool>; 2],
 }
 
-/// A report, and when it came.
+/// A report and the time it was received.
 #[derive(Debug, Clone)]
 struct Latest {
     report: Arc<ShardReport>,
@@ -44,7 +44,6 @@ impl Latest {
 }
 
 impl Reports {
-    /// Nothing was said yet.
     pub(super) fn new(shard: Addr<ShardActor>) -> Reports {
         Reports(Rc::new(Inner {
             shard,
@@ -53,7 +52,7 @@ impl Reports {
         }))
     }
 
-    /// The last report, and how old it is; none = the shard has been busy since the start.
+    /// Returns the latest report and its age, or `None` if the shard has never replied.
     pub(super) async fn latest(&self, detail: Detail) -> Option<(Arc<ShardReport>, Duration)> {
         let is_good = |latest: &Option<Latest>| {
             let latest = latest.as_ref();
@@ -62,7 +61,7 @@ impl Reports {
         let mut latest = self.0.latest.subscribe();
         if !is_good(&latest.borrow_and_update()) {
             self.ask(detail);
-            // If it does not come in time, the last one is all there is.
+            // On timeout, fall back to the previous report.
             let _ = timeout(PATIENCE, latest.wait_for(is_good)).await;
         }
         let latest = latest.borrow().clone()?;
@@ -77,7 +76,7 @@ impl Reports {
         actix_rt::spawn(async move {
             let answer = inner.shard.send(Report(detail)).await;
             inner.is_asked[detail as usize].set(false);
-            // A shard that is gone takes the node with it.
+            // This can only fail if the shard has stopped, in which case the process exits.
             if let Ok(report) = answer {
                 let came = Instant::now();
                 inner.latest.send_replace(Some(Latest { report, came }));

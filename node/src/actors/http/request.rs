@@ -1,17 +1,17 @@
-//! A request: what is needed of its head. Requests with a body are not understood here.
+//! Parses HTTP request heads. Requests with a body are rejected.
 
-/// Bytes of a head.
+/// The maximum size of the request line and headers, in bytes.
 pub(super) const HEAD_MAX: usize = 8 << 10;
 const HEADERS_MAX: usize = 64;
 
-/// See the module.
+/// The parts of a request that the server uses.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) method: Method,
-    /// Without the query.
+    /// The path, without the query string.
     pub(super) path: String,
     pub(super) query: String,
-    /// By which name the node was called; none = HTTP/1.0 without one.
+    /// The requested host. Only HTTP/1.0 may omit it.
     pub(super) host: Option<String>,
     pub(super) accept: String,
     pub(super) authorization: Option<Vec<u8>>,
@@ -25,24 +25,23 @@ pub(super) enum Method {
     Get,
     Head,
     Options,
-    /// Any other.
     Other,
 }
 
-/// Why a head is no request that can be answered.
+/// The reason that a request is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BadRequest {
-    /// It is no HTTP/1.
+    /// Not valid HTTP/1.
     Malformed,
-    /// It is too long.
+    /// The head is too large or has too many headers.
     TooLong,
-    /// It has a body.
+    /// The request has a body.
     Body,
-    /// It has no name of a host, or several.
+    /// The Host header is missing or repeated.
     Host,
 }
 
-/// The first request in `bytes` and its length; none = it is not whole yet.
+/// Returns the first request in `bytes` and its length, or `None` if it is incomplete.
 pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, BadRequest> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Request::new(&mut headers);
@@ -70,7 +69,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, BadRequest
     for header in head.headers.iter() {
         read_header(&mut request, header)?;
     }
-    // The target says it if it is a whole address, whatever the header says.
+    // An absolute-form target overrides the Host header.
     request.host = authority.map(str::to_owned).or(request.host);
     match is_new && request.host.is_none() {
         true => Err(BadRequest::Host),
@@ -100,7 +99,7 @@ fn read_header(request: &mut Request, header: &httparse::Header<'_>) -> Result<(
     Ok(())
 }
 
-/// `http://host/path` is `/path` at that host.
+/// Splits an absolute-form target, `http://host/path`, into authority and path.
 fn split_target(target: &str) -> (Option<&str>, &str) {
     let Some(rest) = target.strip_prefix("http://") else {
         return (None, target);
@@ -111,7 +110,7 @@ fn split_target(target: &str) -> (Option<&str>, &str) {
 }
 
 impl Request {
-    /// Whether this type of text is asked for, and `plain`, the usual one, not more so.
+    /// Returns whether the Accept header lists `wanted` with at least the quality of `plain`, the default type.
     pub(super) fn prefers(&self, wanted: &str, plain: &str) -> bool {
         let quality = |name: &str| {
             let ranges = self.accept.split(',').filter_map(|range| {

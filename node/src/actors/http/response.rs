@@ -1,21 +1,21 @@
-//! What is sent: a status, headers that say what browsers may do with the text, the text.
+//! Encodes HTTP responses, including security headers for browsers.
 
 use std::fmt::Write;
 use std::time::SystemTime;
 
-/// See the module.
+/// An HTTP response.
 #[derive(Debug)]
 pub(super) struct Response {
     pub(super) status: Status,
     pub(super) content_type: &'static str,
     /// Content-Security-Policy.
     pub(super) policy: &'static str,
-    /// Whole lines without their ends.
+    /// Additional header lines, without CRLF.
     pub(super) more: &'static [&'static str],
     pub(super) body: String,
 }
 
-/// The number and its words.
+/// A status code and its reason phrase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Status(u16, &'static str);
 
@@ -33,11 +33,11 @@ impl Status {
     pub(super) const UNAVAILABLE: Status = Status(503, "Service Unavailable");
 }
 
-/// Browsers are to do nothing with a text but show it.
+/// The default Content-Security-Policy, which forbids all subresources and framing.
 const NOTHING: &str = "default-src 'none'; frame-ancestors 'none'";
 
 impl Response {
-    /// One line for people.
+    /// Creates a one-line plain text response.
     pub(super) fn line(status: Status, line: &str) -> Response {
         Response::text(status, "text/plain; charset=utf-8", format!("{line}\n"))
     }
@@ -52,7 +52,7 @@ impl Response {
         }
     }
 
-    /// The bytes; without the text if only the head was asked for.
+    /// Encodes the response, omitting the body for a HEAD request.
     pub(super) fn bytes(&self, is_head: bool, keeps_open: bool) -> Vec<u8> {
         let Status(number, words) = self.status;
         let connection = if keeps_open { "keep-alive" } else { "close" };

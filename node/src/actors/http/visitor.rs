@@ -1,4 +1,4 @@
-//! One connection: requests are read, answered one after the other, and everything has its time.
+//! Serves one HTTP connection. Requests are handled in order, and every step has a timeout.
 
 use std::io;
 use std::net::IpAddr;
@@ -19,29 +19,29 @@ use super::response::{Response, Status};
 const IDLE: Duration = Duration::from_secs(60);
 /// How long the head of a request may take from its first byte on.
 const HEAD: Duration = Duration::from_secs(5);
-/// How long an answer may take to be read.
+/// How long a client may take to read a response.
 const READING: Duration = Duration::from_secs(10);
-/// How long, and for how many bytes, what is still sent is read after a refusal: else it might not arrive.
+/// Limits on draining input after an error response. Closing with unread input could discard the response.
 const FAREWELL: Duration = Duration::from_millis(500);
 const FAREWELL_BYTES: usize = 1 << 20;
 
-/// Why there is no request.
+/// The reason that no request was read.
 enum NoRequest {
-    /// Nobody is there any more.
+    /// The connection is closed or has been idle for too long.
     Gone,
-    /// It took too long.
+    /// The head did not arrive in time.
     Late,
     Flawed(BadRequest),
 }
 
-/// Serves a connection until its end.
+/// Serves a connection until it closes.
 pub(super) async fn serve(
     context: Rc<HttpContext>,
     mut stream: TcpStream,
     peer: IpAddr,
     mut place: ConnectionSlot,
 ) {
-    // A peer that is gone needs no answer.
+    // An I/O error just closes the connection.
     let _ = converse(&context, &mut stream, peer, &mut place).await;
 }
 
@@ -75,7 +75,7 @@ async fn converse(
     }
 }
 
-/// The next request; what follows it stays in `bytes`.
+/// Reads the next request. Any input after it stays in `bytes`.
 async fn next(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> Result<Request, NoRequest> {
     if bytes.is_empty() {
         match timeout(IDLE, read(stream, bytes)).await {
@@ -120,7 +120,7 @@ async fn refuse(stream: &mut TcpStream, response: Response) -> io::Result<()> {
             left -= count;
         }
     };
-    // Whoever still sends after that has had its answer.
+    // A client that is still sending by then has had time to read the response.
     let _ = timeout(FAREWELL, rest).await;
     Ok(())
 }

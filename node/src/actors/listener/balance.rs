@@ -1,9 +1,8 @@
-//! Which worker carries which connection.
+//! Balances connections across workers.
 //!
-//! The shard lives on worker 0: whoever is carried by it reaches the keys without a message, so all are, as long as that
-//! thread has time. A thread that has none passes some of its connections on to the next one, and gets them back when
-//! they fit again. Nothing is passed on unless a processor has as much time to spare as the thread has used: a message between
-//! threads costs more than they gain that share what others have left.
+//! The shard runs on worker 0, whose connections reach it without a message, so all connections stay there while it has
+//! capacity. An overloaded worker offloads some to a later one and takes them back when they fit again. Offloading
+//! requires enough idle CPU for another busy thread; otherwise the messages between threads cost more than they gain.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,38 +16,38 @@ use tracing::debug;
 
 use crate::actors::connection::workers::Worker;
 
-/// How often the threads are looked at.
+/// The interval between load samples.
 pub(super) const INTERVAL: Duration = Duration::from_millis(100);
-/// Of the connections of a busy thread that are in use, every so many-th is passed on at a time.
+/// An overloaded worker offloads one in this many of its active connections at a time.
 const PART: usize = 4;
-/// Looks in a row that must find room before connections are brought back.
+/// Consecutive samples with spare capacity that are needed before connections move back.
 const CALM: u32 = 20;
-/// Connections moved at a time at most.
+/// The maximum number of connections moved at once.
 const MOVES: usize = 256;
 
-/// What was seen at the last look.
+/// The previous load sample.
 pub(super) struct Balance {
     workers: Vec<Worker>,
     at: Instant,
     times: Vec<Option<Duration>>,
-    /// Percent.
+    /// The CPU utilization of each worker, in percent.
     busy: Vec<u32>,
     idle: Option<Duration>,
-    /// Percent of one processor.
+    /// The host's idle CPU, in percent of one core.
     spare: u32,
     calm: u32,
 }
 
-/// What would help.
+/// A move that would improve the balance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Rebalance {
-    /// Some of the connections of a worker go to another one.
+    /// Move some connections to a later worker.
     Relieve { from: usize, to: usize },
-    /// All of them go back.
+    /// Move all connections back to an earlier worker.
     Return { from: usize, to: usize },
 }
 
-/// The worker for a new connection: the first that has time, or, if none has, that with the fewest connections.
+/// Chooses the worker for a new connection: the first below `limit`, or else the one with the fewest connections.
 pub(super) fn choose(workers: &[Worker], limit: u32) -> Option<&Worker> {
     let open = || {
         let all = workers.iter();
@@ -71,7 +70,7 @@ impl Balance {
         }
     }
 
-    /// Measures, and has connections moved if that helps.
+    /// Samples the load and moves connections if needed.
     pub(super) fn look(&mut self, node: &Node) {
         if self.workers.len() < 2 {
             return;
@@ -98,15 +97,15 @@ impl Balance {
         }
     }
 
-    /// A thread counts as busy as in the less busy of the last two intervals: one slow command says nothing. So do processors:
-    /// returns whether one has as much to spare as the limit says.
+    /// Updates the workers' utilization and returns whether at least `limit` percent of a core is idle. Each value is
+    /// the lower of the last two samples, so that one slow command has no effect.
     fn measure(&mut self, limit: u32) -> bool {
         let elapsed = self.at.elapsed().max(Duration::from_millis(1));
         self.at += elapsed;
         let idle = process::idle_time();
         let unused = idle.zip(self.idle);
         let unused = unused.map(|(now, before)| now.saturating_sub(before));
-        // Where the system does not tell, there is one.
+        // If the OS does not report idle time, assume a free core.
         let spare = unused.map_or(100, |unused| percent(unused, elapsed));
         let has_spare = spare.min(self.spare) >= limit;
         (self.idle, self.spare) = (idle, spare);
@@ -115,7 +114,7 @@ impl Balance {
             let used = time
                 .zip(self.times[number])
                 .map(|(now, before)| now.saturating_sub(before));
-            // Where the system does not tell, nobody is known to have time: all threads get equally many connections.
+            // If the OS does not report thread times, treat all workers as busy, which distributes connections evenly.
             let busy = used.map_or(100, |used| percent(used, elapsed));
             worker.set_busy(busy.min(self.busy[number]));
             worker.set_open(number == 0 || worker.connections() > 0 || has_spare);
@@ -138,12 +137,12 @@ fn shift(busy: &[u32], connections: &[usize], has_spare: bool, limit: u32) -> Op
         return Some(Rebalance::Relieve { from, to });
     }
     let from = (1..connections.len()).rfind(|worker| connections[*worker] > 0)?;
-    // Two thirds of the limit: else they would soon be moved again.
+    // Require two thirds of the limit, so that the connections are not offloaded again right away.
     let to = (0..from).find(|to| busy[*to] + busy[from] < limit * 2 / 3)?;
     Some(Rebalance::Return { from, to })
 }
 
-/// Of several, for a single one would gain nothing.
+/// Picks the connections to offload. Moving a worker's only active connection would gain nothing.
 fn some_of(clients: Vec<Arc<Client>>) -> Vec<Arc<Client>> {
     match clients.len() {
         0 | 1 => Vec::new(),
@@ -157,7 +156,7 @@ fn carried_by(node: &Node, worker: usize) -> Vec<Arc<Client>> {
     clients
 }
 
-/// Those that have lately asked for anything.
+/// Returns the worker's recently active clients.
 fn active(node: &Node, worker: usize) -> Vec<Arc<Client>> {
     let since = now_ms() - 2 * INTERVAL.as_millis() as i64;
     let mut clients = carried_by(node, worker);

@@ -1,5 +1,8 @@
-//! The listening sockets. Started by `NodeActor` on the control thread; owns nothing but the sockets; accepts, refuses
-//! what must be refused, hands the rest to a worker.
+//! Accepts client connections and assigns them to workers.
+//!
+//! `NodeActor` starts `ListenerActor` on the control thread. It owns the listening sockets, enforces `maxclients` and
+//! protected mode, closes timed-out clients and rebalances the workers. It accepts no messages. If it stops,
+//! `NodeActor` restarts it.
 
 mod balance;
 mod patience;
@@ -32,22 +35,22 @@ use super::connection::{ConnectionActor, Mail, Socket};
 use super::exit_guard::{Child, ChildExited, ExitGuard};
 use super::handshake::Handshakes;
 
-/// Pause after an accept that failed (out of descriptors): accepting at once would spin.
+/// Delay after a failed accept (out of file descriptors), to avoid a busy loop.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// How often clients are looked at that may have to be closed.
+/// The interval between checks for timed-out clients.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The bound sockets of a node.
 #[derive(Debug, Default)]
 pub struct Sockets {
     tcp: Vec<std::net::TcpListener>,
-    /// For clients that speak TLS.
+    /// The sockets of `tls-port`.
     tls: Vec<std::net::TcpListener>,
     unix: Vec<std::os::unix::net::UnixListener>,
 }
 
-/// See the module.
+/// Accepts clients on the TCP, TLS and Unix sockets.
 pub struct ListenerActor {
     node: Arc<Node>,
     connections: Arc<connection::Shared>,
@@ -59,10 +62,10 @@ pub struct ListenerActor {
 }
 
 impl Sockets {
-    /// Binds every address of `bind` and the unix socket. An address with a leading `-` may be missing on this machine.
+    /// Binds the Unix socket and every address of `bind`. An address with a leading `-` is optional.
     ///
     /// # Errors
-    /// The address that could not be bound, and why.
+    /// Fails if an address cannot be bound or none is configured.
     pub fn bind(params: &Params) -> Result<Self, String> {
         let mut sockets = Sockets::default();
         if params.port != 0 {
@@ -83,7 +86,7 @@ impl Sockets {
         Ok(sockets)
     }
 
-    /// The same sockets once more, for a listener that is started again.
+    /// Duplicates the sockets, so that the listener can be restarted.
     pub fn try_clone(&self) -> io::Result<Self> {
         let again = |sockets: &[std::net::TcpListener]| -> io::Result<Vec<_>> {
             sockets.iter().map(|socket| socket.try_clone()).collect()
@@ -99,7 +102,7 @@ impl Sockets {
         })
     }
 
-    /// The kinds of sockets there are: `tcp`, `unix`, `tls`.
+    /// Returns the kinds of bound sockets: `tcp`, `unix` and `tls`.
     pub fn kinds(&self) -> impl Iterator<Item = &'static str> + use<> {
         let kinds = [
             (!self.tcp.is_empty()).then_some("tcp"),
@@ -109,7 +112,7 @@ impl Sockets {
         kinds.into_iter().flatten()
     }
 
-    /// The addresses, for people.
+    /// Returns the bound TCP addresses, for logging.
     pub fn addresses(&self) -> Vec<String> {
         (self.tcp.iter())
             .chain(&self.tls)
@@ -120,7 +123,7 @@ impl Sockets {
 }
 
 impl ListenerActor {
-    /// Accepts on `sockets` once it is started.
+    /// Creates a listener that accepts on `sockets` once started.
     pub fn new(
         node: Arc<Node>,
         connections: Arc<connection::Shared>,
@@ -175,7 +178,7 @@ impl ListenerActor {
 }
 
 impl ListenerActor {
-    /// Moves connections between threads from time to time; rarely while there are none.
+    /// Periodically rebalances connections between workers, less often while there are none.
     fn rebalance(&self, mut balance: Balance, ctx: &mut Context<Self>) {
         let pause = if self.node.clients.count() == 0 {
             PATIENCE
@@ -206,12 +209,12 @@ impl Actor for ListenerActor {
     }
 }
 
-/// One listening socket.
+/// Accepts connections on one listening socket.
 struct Acceptor {
     node: Arc<Node>,
     connections: Arc<connection::Shared>,
     workers: Vec<Worker>,
-    /// Its own address.
+    /// The socket's local address or path.
     name: String,
     parent: Recipient<ChildExited>,
 }
@@ -235,7 +238,8 @@ impl Acceptor {
         }
     }
 
-    /// A client for whom there is no descriptor is accepted in place of one that is kept, to be told so.
+    /// Handles a failed accept. When out of file descriptors, releases a spare one so that the client can be sent an
+    /// error.
     async fn rest(&self, error: &io::Error) {
         if is_out_of_files(error) && spare::give_one_up() {
             return;
@@ -257,7 +261,7 @@ impl Acceptor {
         }
     }
 
-    /// The connection with its options, and the address at this end.
+    /// Sets the socket options and returns the stream with its local address.
     fn prepared(
         &self,
         stream: TcpStream,
@@ -286,7 +290,7 @@ impl Acceptor {
         }
     }
 
-    /// Why this client is not let in.
+    /// Returns the error to send if the client must be rejected.
     fn refusal(&self, params: &Params, peer: Option<IpAddr>) -> Option<&'static str> {
         if self.is_full(params) {
             return Some("-ERR max number of clients reached\r\n");
@@ -296,21 +300,21 @@ impl Acceptor {
     }
 
     fn is_full(&self, params: &Params) -> bool {
-        // Those handed over and not finished: a worker may not have come to register the last ones.
+        // Count permits, because a worker may not have registered its newest connections yet.
         let connections: usize = self.workers.iter().map(Worker::connections).sum();
         connections >= params.maxclients || !spare::keep()
     }
 
     fn refuse(&self, mut stream: impl Write, reason: &str) {
         self.node.traffic.listeners.refuse();
-        // The peer may be gone already; then nobody needs the reason.
+        // The client may have disconnected already.
         let _ = stream.write_all(reason.as_bytes());
         drop(stream);
-        // Its descriptor may have been one of those that are kept.
+        // Replace the spare descriptor if this connection used one.
         spare::keep();
     }
 
-    /// Where the connection will be carried.
+    /// Chooses a worker for the connection.
     fn place(&self, peer: String, local: String, fd: i32) -> Option<WorkerSlot> {
         let limit = self.node.params().thread_busy_limit;
         let worker = balance::choose(&self.workers, limit)?;
@@ -331,7 +335,7 @@ impl Acceptor {
     }
 }
 
-/// A place on a worker for a connection that was accepted.
+/// An accepted connection's assignment to a worker.
 struct WorkerSlot {
     node: Arc<Node>,
     connections: Arc<connection::Shared>,
@@ -341,7 +345,7 @@ struct WorkerSlot {
 }
 
 impl WorkerSlot {
-    /// Gives the connection to the worker; `tls` as in [`Client::tls`].
+    /// Starts the connection's actor on the worker. See [`Client::tls`] for `tls`.
     fn begin(
         self,
         tls: Option<Vec<String>>,
@@ -363,7 +367,7 @@ impl WorkerSlot {
                     let client = Arc::new(client);
                     node.clients.add(client.clone());
                     let mut session = Box::new(Session::new(client, Login::new(&node.accounts)));
-                    // It is as good as the password of the user that it names.
+                    // A client certificate authenticates the user that it names.
                     session.log_in_by_certificate(&node.accounts);
                     ConnectionActor::new(
                         node,
@@ -384,7 +388,7 @@ impl WorkerSlot {
     }
 }
 
-/// Why a client from elsewhere is not let in where there is no password.
+/// Returns the error to send if protected mode rejects this client.
 pub(super) fn protection(
     params: &Params,
     has_password: bool,
@@ -394,7 +398,7 @@ pub(super) fn protection(
     (is_foreign && params.protected_mode && !has_password).then_some(PROTECTED)
 }
 
-/// Sets a client's connection up.
+/// Sets `TCP_NODELAY` and the keepalive options.
 pub(super) fn prepare(stream: &TcpStream, params: &Params) -> io::Result<()> {
     stream.set_nodelay(true)?;
     if params.tcp_keepalive > 0 {
@@ -408,10 +412,10 @@ pub(super) fn prepare(stream: &TcpStream, params: &Params) -> io::Result<()> {
     Ok(())
 }
 
-/// Binds a port on every address of `bind`. An address with a leading `-` may be missing on this machine.
+/// Binds a port on every address of `bind`. An address with a leading `-` is optional.
 ///
 /// # Errors
-/// The address that could not be bound, and why.
+/// Fails if a required address cannot be bound.
 pub fn bind_all(params: &Params, port: u16) -> Result<Vec<std::net::TcpListener>, String> {
     let mut sockets = Vec::new();
     for address in &params.bind {
@@ -432,7 +436,7 @@ pub fn bind_all(params: &Params, port: u16) -> Result<Vec<std::net::TcpListener>
     Ok(sockets)
 }
 
-/// The addresses that `bind` names; none if it is all of them.
+/// Returns the IP addresses in `bind`, or none if it contains a wildcard or a host name.
 pub fn bound_addresses(params: &Params) -> Vec<IpAddr> {
     let named = params
         .bind
@@ -474,8 +478,8 @@ fn listen(address: SocketAddr, backlog: u32) -> io::Result<std::net::TcpListener
     Ok(socket.into())
 }
 
-/// Nobody connects before the socket file has the rights of `unixsocketperm`: it gets them while nothing listens yet, and then its
-/// own name.
+/// Binds the Unix socket under a temporary name and sets `unixsocketperm` before it listens, so that no client can
+/// connect with the wrong permissions.
 fn bind_unix(params: &Params) -> io::Result<std::os::unix::net::UnixListener> {
     let path = std::path::Path::new(&params.unixsocket);
     let private = path.with_extension(format!("{}.tmp", std::process::id()));
@@ -493,7 +497,7 @@ fn bind_unix(params: &Params) -> io::Result<std::os::unix::net::UnixListener> {
     Ok(socket.into())
 }
 
-/// This machine has no such address, or not this kind of addresses.
+/// Returns whether the error means that this host lacks the address or its address family.
 fn is_absent(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -501,7 +505,7 @@ fn is_absent(error: &io::Error) -> bool {
     ) || error.raw_os_error() == Some(libc::EAFNOSUPPORT)
 }
 
-/// What a client from elsewhere reads while there is no password.
+/// The error for remote clients in protected mode.
 const PROTECTED: &str = "-DENIED Almandine is running in protected mode because protected mode is enabled and no password \
     is set for the default user. In this mode connections are only accepted from the loopback interface. If you want to \
     connect from external computers, you may adopt one of the following solutions: 1) Disable protected mode by sending \

@@ -1,4 +1,4 @@
-//! How long clients may be silent or leave replies unread. Looked at once a second by the `ListenerActor`.
+//! Closes idle clients and clients that exceed their output buffer limit. `ListenerActor` checks once a second.
 
 use std::sync::atomic::Ordering;
 
@@ -7,11 +7,11 @@ use almandine_engine::clients::{Client, Peer};
 use almandine_engine::node::Node;
 use tracing::debug;
 
-/// Closes the clients that have exhausted our patience.
+/// Closes the clients that have exceeded `timeout` or `client-output-buffer-limit`.
 pub(in crate::actors) fn close_overdue(node: &Node, now_ms: i64) {
     let params = node.params();
     for client in node.clients.all() {
-        // The links of nodes have their own patience.
+        // Replication links have separate timeouts.
         if client.profile().peer != Peer::Client {
             continue;
         }
@@ -28,7 +28,7 @@ pub(in crate::actors) fn close_overdue(node: &Node, now_ms: i64) {
     }
 }
 
-/// `timeout`. Who waits for us, in a blocking command or for messages, is not idle.
+/// Returns whether the client has exceeded `timeout`. Blocked and subscribed clients are exempt.
 fn is_idle(client: &Client, params: &Params, now_ms: i64) -> bool {
     if params.timeout == 0 {
         return false;
@@ -41,8 +41,8 @@ fn is_idle(client: &Client, params: &Params, now_ms: i64) -> bool {
     !profile.blocked && !profile.is_subscribed()
 }
 
-/// `client-output-buffer-limit`. The connection looks at the hard limit itself whenever it has something to send, and
-/// remembers since when it is beyond the soft one; but the limits may have become lower while it waits.
+/// Returns whether the client has exceeded `client-output-buffer-limit`. The connection checks the hard limit and
+/// starts the soft limit's timer when it sends, but the limits may have been lowered since.
 fn leaves_too_much_unread(client: &Client, params: &Params, now_ms: i64) -> bool {
     let unread = client.output_buffer.load(Ordering::Relaxed);
     let since = &client.backlog_since_ms;

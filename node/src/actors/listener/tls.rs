@@ -1,5 +1,5 @@
-//! Clients that speak TLS. They have their place among the connections from the moment that they are accepted, so there are never
-//! more handshakes than `maxclients`, and are carried once the handshake is over.
+//! Accepts TLS clients. They count toward `maxclients` from the accept, which bounds concurrent handshakes, and move to
+//! a worker after the handshake.
 
 use std::cell::Cell;
 use std::io::{self, Write};
@@ -16,10 +16,10 @@ use crate::actors::connection::Socket;
 use crate::actors::handshake::Handshakes;
 use crate::actors::handshake::messages::{Established, Turn};
 
-/// Handshakes that fail are told of at most so often: strangers decide how many there are.
+/// The minimum interval between warnings, because any host can cause failed handshakes.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Tells of handshakes that have failed.
+/// A rate-limited log of failed handshakes.
 #[derive(Default)]
 struct HandshakeErrorLog {
     last: Cell<Option<Instant>>,
@@ -38,7 +38,8 @@ impl HandshakeErrorLog {
 }
 
 impl Acceptor {
-    /// After so many connections as `max-new-tls-connections-per-cycle` says those before them get their turn.
+    /// Accepts TLS clients. After every `max-new-tls-connections-per-cycle` connections, waits for the handshake thread
+    /// to catch up.
     pub(super) async fn accept_tls(self, listener: TcpListener, handshakes: Handshakes) {
         let (complaints, mut accepted) = (Rc::new(HandshakeErrorLog::default()), 0);
         loop {
@@ -49,13 +50,13 @@ impl Acceptor {
             accepted += 1;
             if accepted >= self.node.params().max_new_tls_connections_per_cycle {
                 accepted = 0;
-                // If nobody is there any more, the node ends.
+                // This send can only fail during shutdown.
                 let _ = handshakes.actor().send(Turn).await;
             }
         }
     }
 
-    /// Before the handshake nobody can be told why he is refused.
+    /// Starts a client's handshake. A client that is rejected before it cannot be sent an error.
     fn admit_tls(
         &self,
         stream: TcpStream,
@@ -96,7 +97,7 @@ impl Acceptor {
     }
 }
 
-/// The peer may be gone already; then nobody needs the reason.
+/// Sends an error on a best-effort basis and closes the connection.
 fn tell_and_close(
     Established {
         socket,

@@ -1,9 +1,9 @@
-//! The end of the node: somebody else leads its shard, the replicas have everything, what is to be saved is saved, the files are
-//! written out, then the threads stop.
+//! Graceful shutdown: hands over the primary role, lets replicas catch up, saves a snapshot if needed, flushes the AOF
+//! and stops the threads.
 //!
 //! ```text
-//!   Begin ──▶ hand over ──▶ catch up ──▶ save ──▶ stop
-//!               └────────────┴── shutdown-timeout; not with NOW or FORCE
+//!   request ──▶ hand over ──▶ catch up ──▶ save ──▶ stop
+//!                 └────────────┴── bounded by shutdown-timeout; skipped with NOW or FORCE
 //! ```
 
 use std::time::{Duration, Instant};
@@ -23,15 +23,15 @@ use crate::actors::persistence::messages::{Finish, SaveForEnd, SavedForEnd};
 use crate::actors::replication::messages::{AnnounceShutdown, AskForAcknowledgements};
 use crate::actors::shard::messages::{AnswerWaiter, Settle};
 
-/// A command that takes longer is not waited for: it has not answered yet.
+/// How long to wait for a running command. A slower one can be abandoned, because it has not been acknowledged.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// How often replicas are looked at that lag.
+/// The interval between checks of lagging replicas.
 const CATCH_UP_POLL: Duration = Duration::from_millis(10);
-/// Clients whose writes have waited for the new primary hear who that is before their connections end.
+/// Time for clients whose writes were paused by the handover to receive their redirect before they are disconnected.
 const FAREWELL: Duration = Duration::from_millis(100);
 /// How long a replica waits for its removal from the in-sync set.
 const LEAVING: Duration = Duration::from_secs(1);
-/// Options with which nobody is waited for.
+/// The options that skip the handover and the wait for replicas.
 const AT_ONCE: ShutdownOptions = ShutdownOptions::NOW.union(ShutdownOptions::FORCE);
 
 impl NodeActor {
@@ -47,7 +47,7 @@ impl NodeActor {
         let patience = Duration::from_secs(self.node.params().shutdown_timeout);
         self.end_number += 1;
         self.end_by = Some(Instant::now() + patience);
-        // Whoever reads its files still has nothing that others lack.
+        // A node that is still loading has no unreplicated writes.
         let waits = !ending.how.intersects(AT_ONCE) && self.persistence.is_some();
         match (&self.config, &self.node.cluster) {
             _ if !waits || patience.is_zero() => self.save(ctx),
@@ -93,7 +93,7 @@ impl NodeActor {
         })
     }
 
-    /// What is acknowledged is to be on the replicas.
+    /// Waits until the replicas have all acknowledged writes.
     fn catch_up(&mut self, ctx: &mut Context<Self>) {
         let (in_sync, count) = self.count_in_sync();
         if in_sync == count {
@@ -135,23 +135,23 @@ impl NodeActor {
             first.unwrap_or(ShutdownOptions::empty()),
             self.node.params(),
         );
-        // What a snapshot holds is not replaced by nothing, while a copy is on its way.
+        // Do not overwrite the snapshot with an empty dataset during a full resync.
         let has_data = !self.node.replication.is_emptied();
         let by_default =
             has_data && !params.save.is_empty() && !how.contains(ShutdownOptions::NOSAVE);
         match &self.persistence {
             Some(persistence) if by_default || how.contains(ShutdownOptions::SAVE) => {
-                // What is acknowledged from here on would not be in the snapshot.
+                // Later writes would be missing from the snapshot.
                 let pause = &self.node.pause;
                 pause.begin(Purpose::Ending, FOR_EVER_MS, PauseScope::Writers, now_ms());
                 persistence.do_send(SaveForEnd(ctx.address().recipient()));
             }
-            // While files are still read, nothing is saved over them.
+            // This includes a node that is still loading, which must not overwrite its files.
             _ => self.stop(ctx),
         }
     }
 
-    /// The node does not end.
+    /// Cancels the shutdown and resumes service.
     fn go_on(&mut self, ctx: &mut Context<Self>) {
         self.node.set_ending(false);
         self.end_number += 1;
@@ -174,7 +174,7 @@ impl NodeActor {
         self.tell_stage();
     }
 
-    /// First nobody new is let in and nothing more is run; then everything appended reaches the disk; then the threads end.
+    /// Stops accepting clients and running commands, flushes the journal to disk, and stops the threads.
     fn stop(&mut self, ctx: &mut Context<Self>) {
         if std::mem::replace(&mut self.is_stopping, true) {
             return;
@@ -185,7 +185,7 @@ impl NodeActor {
         let shard = self.shards.first().cloned();
         let persistence = self.persistence.clone();
         let written = async move {
-            // Whoever is gone has nothing to write.
+            // An actor that has already stopped has nothing left to write.
             if let Some(shard) = shard {
                 let _ = shard.send(Settle).timeout(PATIENCE).await;
             }

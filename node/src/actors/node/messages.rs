@@ -1,9 +1,9 @@
-//! What the `NodeActor` is told.
+//! The shutdown message of `NodeActor`.
 
 use actix::Message;
 use almandine_engine::node::orders::Shutdown;
 
-/// Stop the node in order, or do not after all. Sent by signals and by SHUTDOWN.
+/// Starts or aborts a graceful shutdown. Sent by signal handlers and SHUTDOWN.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct End(pub Shutdown);

@@ -1,4 +1,9 @@
-//! The root of the tree. Starts the other actors in order, hears when one of them is gone, stops the node.
+//! The root of the supervision tree.
+//!
+//! [`run`](crate::run) starts `NodeActor` on the control thread. It owns the other threads and top-level actors, starts
+//! them in order and coordinates the shutdown. It accepts `ShutdownRequest`, `Recovered`, `ShutdownReady`,
+//! `FinalSaveDone` and `ChildExited`. It restarts the listener and the HTTP server; if any other top-level actor exits,
+//! it stops the actor system and the process exits.
 
 mod ending;
 pub mod messages;
@@ -41,7 +46,7 @@ use super::shard::messages::{Load, Serve};
 use crate::actors::connection::workers::Worker;
 use crate::actors::shard::messages::Recovered;
 
-/// See the module.
+/// Starts, supervises and stops the other actors.
 pub struct NodeActor {
     node: Arc<Node>,
     addresses: Arc<Addresses>,
@@ -58,9 +63,9 @@ pub struct NodeActor {
     seed: u64,
     transport: Transport,
     config: Option<Addr<ConfigActor>>,
-    /// Actors stop when nobody holds their address.
+    /// Actors stop when their last address is dropped.
 
-    /// By number.
+    /// Indexed by shard number.
     shards: Vec<Addr<ShardActor>>,
     gates: Vec<Gate>,
     persistence: Option<Addr<PersistenceActor>>,
@@ -68,20 +73,20 @@ pub struct NodeActor {
     listener: Option<Addr<ListenerActor>>,
     workers: Vec<Worker>,
     arbiters: Vec<Arbiter>,
-    /// From the order to end until the threads stop.
+    /// The pending shutdown requests.
     endings: Vec<Ending>,
-    /// Grows when an end begins, and when it is given up.
+    /// Incremented when a shutdown starts or is cancelled, so that stale replies are ignored.
     end_number: u64,
-    /// How long others are waited for.
+    /// The deadline for the handover and for replicas to catch up.
     end_by: Option<Instant>,
-    /// Replicas are to have everything before.
+    /// The timer that polls replication during a shutdown.
     catching_up: Option<SpawnHandle>,
     is_stopping: bool,
 }
 
 impl NodeActor {
-    /// A tree that stands once it is started. The sockets are bound already, so that a busy port ends the process before
-    /// anything else happens. `seed` decides all random choices.
+    /// Creates the root actor. The sockets are already bound, so that a port conflict ends the process before anything
+    /// else happens.
     pub fn new(
         node: Arc<Node>,
         (sockets, http): (Sockets, http::Sockets),
@@ -143,8 +148,8 @@ impl NodeActor {
         self.arbiters.push(arbiter);
     }
 
-    /// Worker 0 holds the subscriptions and the first shard, worker k the shard number k, if there are so many; all reach all
-    /// shards.
+    /// Starts the workers. Shard k, if there is one, runs on worker k, and shard 0 holds the subscriptions. Every
+    /// worker can reach every shard.
     fn start_workers(&mut self, me: &Addr<Self>) {
         let count = self.node.params().worker_threads();
         let arbiters: Vec<Arbiter> = (0..count).map(|_| Arbiter::new()).collect();
@@ -160,13 +165,13 @@ impl NodeActor {
             self.add_worker(arbiter, me);
         }
         self.all_gates.set(std::mem::take(&mut self.gates));
-        // There is one set of workers in a tree.
+        // The workers are started only once.
         let _ = self.connections.workers.set(self.workers.clone());
         shards[0].do_send(Load);
         self.shards = shards;
     }
 
-    /// One on each of the first threads, as many as there are to be. None = a thread has ended.
+    /// Starts the shards on the first workers. Returns `None` if a thread has stopped.
     fn start_shards(
         &mut self,
         arbiters: &[Arbiter],
@@ -180,7 +185,7 @@ impl NodeActor {
             let root = parent.recipient();
             let actor = ShardActor::new(node, shared, seed, root, exit_guard);
             actor.local().settle(0);
-            // The receiver waits below; if it is gone, so is the node.
+            // The receiver waits below, so this can only fail during shutdown.
             let _ = report.send(actor.start());
         });
         let first = hears.recv().ok()?;
@@ -194,7 +199,7 @@ impl NodeActor {
             let (report, hears) = std::sync::mpsc::channel();
             let (node, shared) = (self.node.clone(), self.connections.shards.clone());
             let parent = me.clone();
-            // A seed of its own.
+            // Each shard gets a different seed.
             let seed = seed.wrapping_add(number as u64);
             arbiter.spawn_fn(move || {
                 let exit_guard = ExitGuard::new(Child::Shard, parent.clone().recipient());
@@ -202,7 +207,7 @@ impl NodeActor {
                 let actor =
                     ShardActor::beside_the_first(number, node, shared, seed, root, exit_guard);
                 actor.local().settle(number);
-                // As above.
+                // This send can only fail during shutdown.
                 let _ = report.send(actor.start());
             });
             shards.push(hears.recv().ok()?);
@@ -225,8 +230,8 @@ impl NodeActor {
         self.arbiters.push(arbiter);
     }
 
-    /// The ids of the stream that the files hold. A primary begins a new term: replicas may have heard more of the last one
-    /// than the files do. A replica asks its primary to go on.
+    /// Returns the replication history to continue from the loaded files. A primary starts a new term, because replicas
+    /// may have received more of the last one than the files hold. A replica keeps its history for a partial resync.
     fn history_after(&self, found: &loading::Recovered) -> History {
         let fresh = self.node.journal.history().id();
         let known = found
@@ -255,7 +260,7 @@ impl NodeActor {
         is_new || (found.appendonly && has_increments)
     }
 
-    /// The files go on where those that were read have ended.
+    /// Restarts the journal at the end of the loaded files and starts `PersistenceActor`.
     fn start_persistence(&mut self, found: loading::Recovered, me: &Addr<Self>) {
         let Some(shard) = self.shards.first() else {
             return;
@@ -318,7 +323,7 @@ impl NodeActor {
         self.replication = Some(actor);
     }
 
-    /// On a thread that runs no commands: it answers however long they take.
+    /// Starts the HTTP server on a thread that runs no commands, so that slow commands do not delay it.
     fn start_http(&mut self, me: &Addr<Self>) {
         let Some(shard) = self.shards.first().filter(|_| !self.http.is_empty()) else {
             return;
@@ -345,7 +350,7 @@ impl NodeActor {
         });
     }
 
-    /// If the node is to have such a port.
+    /// Starts the Sentinel port, if one is configured.
     fn start_sentinel(&mut self, me: &Addr<Self>) {
         if self.node.params().sentinel_port == 0 {
             return;
@@ -383,13 +388,12 @@ impl NodeActor {
     }
 }
 
-/// From now on others reach the actor there. A second tree in one process would be a bug of the caller; the first keeps the
-/// place.
+/// Publishes an actor's address. Only one node runs per process; a second call is ignored.
 fn place<A: Clone>(at: &OnceLock<A>, actor: &A) {
     let _ = at.set(actor.clone());
 }
 
-/// The ids that a manifest holds, if they are all there.
+/// Restores the replication history from a manifest's terms, if they are complete.
 fn recovered(terms: &[Term]) -> Option<History> {
     let (last, earlier) = terms.split_last()?;
     let earlier = earlier

@@ -1,4 +1,4 @@
-//! How the engine's orders reach the actors, from any thread.
+//! Routes the engine's effects to actors, from any thread.
 
 use std::sync::OnceLock;
 use std::thread;
@@ -25,31 +25,25 @@ use crate::actors::sentinel::messages::LookAtGroup;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::Flushed;
 
-/// See the module. `NodeActor` fills it while it starts the others; each entry is set once.
+/// The actors that carry out effects. `NodeActor` sets each address once, as it starts the actor.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
-    /// The root.
     pub(super) root: OnceLock<Addr<NodeActor>>,
-    /// The parameters, and the node's part in its cluster.
     pub(super) config: OnceLock<Addr<ConfigActor>>,
     /// Parameter changes that `config` has not applied yet.
     changed: ParametersChanged,
-    /// Pub/sub between the nodes of a cluster.
     pub(super) pubsub: PubSubAddress,
-    /// The files.
     pub(super) persistence: OnceLock<Addr<PersistenceActor>>,
-    /// The first shard, once it has read its files.
+    /// The first shard, once it has loaded its data.
     pub(super) shard: OnceLock<Addr<ShardActor>>,
-    /// The handshakes of TLS.
     pub(super) handshakes: OnceLock<Handshakes>,
-    /// The links to replicas and to the primary.
     pub(super) replication: OnceLock<Addr<ReplicationActor>>,
-    /// The port for clients of Sentinel, if the node has one.
+    /// Set only if `sentinel-port` is configured.
     pub(super) sentinel: OnceLock<Addr<SentinelActor>>,
 }
 
 impl Addresses {
-    /// Tells whoever is to carry an order out; false = there is nobody yet.
+    /// Sends an effect to its actor. Returns `false` if that actor has not been started.
     pub(super) fn carry_out(&self, order: Order) -> bool {
         match order {
             Order::WriteJournal => tell(&self.persistence, |to| to.do_send(WritePending)),

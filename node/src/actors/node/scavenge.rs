@@ -1,7 +1,7 @@
-//! Memory that nobody uses any more goes back to the system.
+//! Returns unused memory to the OS.
 //!
-//! The allocator keeps what is freed, and gives it back only while more is allocated and freed. So a node that was full once,
-//! or was busy with a client that wanted much, would hold that memory for good.
+//! The allocator retains freed memory and releases it only during later allocations and frees. Without purging, a node
+//! would stay at its peak size after a large dataset or client is gone.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,26 +17,26 @@ use tracing::warn;
 use super::NodeActor;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// So many looks in a row must see the memory free: what was freed is often wanted again soon, and to get it from the system
-/// costs more than to use it.
+/// Consecutive samples in which memory must be free. Freed memory is often needed again soon, and reusing it is cheaper
+/// than getting it from the OS.
 const LOOKS: usize = 3;
-/// So much is free at any time, so that not every round of freeing and allocating goes to the system.
+/// Free memory that is always tolerated, so that ordinary churn causes no purge.
 const SLACK: usize = 16 << 20;
-/// The same as a part of what is used.
+/// Additional tolerance, as a divisor of the used memory.
 const SLACK_PART: usize = 4;
-/// So much of what could not be given back is forgotten at each look: after a quarter of a minute it is asked for again.
+/// Subtracted from the retained bytes at each sample, so that a purge is retried after about 15 seconds.
 const FORGOTTEN: usize = SLACK / 16;
 
-/// What is known of the last time.
+/// The state of the last purge.
 #[derive(Debug, Default)]
 struct Scavenger {
-    /// What remained resident beyond what was used: pages that are used in part cannot be given back, and asking again at
-    /// once would not help. It is forgotten little by little, for what was freed meanwhile may have been counted with it.
+    /// Unused memory that stayed resident after the last purge. Partly used pages cannot be released, so an immediate
+    /// retry would not help. The value decays, because it may include memory that was freed during the purge.
     remained: AtomicUsize,
     is_busy: AtomicBool,
 }
 
-/// Looks once a second whether much memory is free.
+/// Starts a timer that checks once a second whether a purge is due.
 pub(super) fn keep_house(node: &Arc<Node>, ctx: &mut Context<NodeActor>) {
     let purge = node.origin.allocator.purge;
     let scavenger = Arc::new(Scavenger::default());
@@ -51,7 +51,7 @@ pub(super) fn keep_house(node: &Arc<Node>, ctx: &mut Context<NodeActor>) {
     });
 }
 
-/// On a thread of its own: to give back a gigabyte takes as long as many heartbeats.
+/// Purges on a separate thread, because releasing a gigabyte takes many heartbeat intervals.
 fn scavenge(scavenger: &Arc<Scavenger>, purge: fn()) {
     let mine = scavenger.clone();
     let work = move || {
@@ -64,17 +64,17 @@ fn scavenge(scavenger: &Arc<Scavenger>, purge: fn()) {
     }
 }
 
-/// Bytes of the process that nobody uses; none where the system does not say.
+/// Returns the resident bytes that are not in use, if the OS reports the resident size.
 fn free_memory() -> Option<usize> {
     Some(resident_memory()?.saturating_sub(memory::used()))
 }
 
-/// Bytes that were free at the last looks; nothing before the first.
+/// The most recent samples of free memory, initially zero.
 #[derive(Debug, Default)]
 struct FreeSamples([usize; LOOKS]);
 
 impl FreeSamples {
-    /// What was free at all of them, this one included.
+    /// Adds a sample and returns the minimum of the window.
     fn least(&mut self, free: usize) -> usize {
         self.0.rotate_left(1);
         self.0[LOOKS - 1] = free;
@@ -83,7 +83,7 @@ impl FreeSamples {
 }
 
 impl Scavenger {
-    /// Whether so much is free that it is worth while; if so, nothing is due again until [`Scavenger::done`].
+    /// Returns whether enough memory is free for a purge. If so, no other purge is due until [`Scavenger::done`].
     fn is_due(&self, free: usize, used: usize) -> bool {
         let remained = self
             .remained
@@ -152,7 +152,7 @@ mod tests {
             "more has been freed since"
         );
         scavenger.done(340 * MB);
-        // It was used or given back meanwhile: the new level counts.
+        // The retained memory was reused or released, which lowers the baseline.
         assert!(!scavenger.is_due(10 * MB, 390 * MB));
         assert!(scavenger.is_due(300 * MB, 100 * MB));
     }

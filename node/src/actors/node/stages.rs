@@ -1,5 +1,5 @@
-//! The supervisor of the process hears where the node stands, and again while it loads or ends: what lasts must not look like
-//! a hang.
+//! Reports the node's lifecycle stage to the service manager. The report is repeated during loading and shutdown, so
+//! that a long stage does not look like a hang.
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use almandine_engine::node::Stage;
@@ -9,7 +9,7 @@ use super::{NodeActor, Sockets};
 use crate::actors::shard::messages::Settle;
 
 impl NodeActor {
-    /// Tells the first stage, and from then on each one that lasts.
+    /// Reports the initial stage, and then periodically any stage other than `Ready`.
     pub(super) fn begin_stages(&self, ctx: &mut Context<Self>) {
         self.tell_stage();
         ctx.run_interval(Stage::REPEAT, |me, _| {
@@ -19,13 +19,13 @@ impl NodeActor {
         });
     }
 
-    /// The shard was told to serve: the node is ready when it has heard that.
+    /// Reports readiness once the shard has handled `Serve`.
     pub(super) fn tell_when_served(&self, ctx: &mut Context<Self>) {
         let Some(shard) = self.shards.first() else {
             return;
         };
         let served = shard.send(Settle).into_actor(self);
-        // If the shard is gone, so is the node.
+        // If the shard has stopped, the process is exiting anyway.
         ctx.spawn(served.map(|_, me, _| {
             let kinds = me.sockets.as_ref().map(Sockets::kinds);
             for kind in kinds.into_iter().flatten() {

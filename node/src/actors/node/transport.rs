@@ -1,4 +1,4 @@
-//! The transport that serves clients: io_uring where the kernel grants it and wakes threads in time, else epoll.
+//! Chooses the I/O backend for clients: io_uring if the kernel permits it and wakes threads promptly, otherwise epoll.
 
 use std::sync::Arc;
 
@@ -9,23 +9,23 @@ use tracing::{error, info, warn};
 
 use super::super::connection::{Unfit, probe, start_ring, watch_ring};
 
-/// See the module.
+/// The I/O backend for client connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
-    /// Asks which sockets are ready, then reads and writes each.
+    /// Readiness-based I/O.
     Epoll,
-    /// Asks the kernel to read and write.
+    /// Completion-based I/O with io_uring.
     Ring {
-        /// A thread that is refused a ring may not serve without.
+        /// Whether failing to create a thread's ring is fatal.
         is_demanded: bool,
     },
 }
 
 impl Transport {
-    /// As `io-uring` says.
+    /// Chooses the backend from the `io-uring` parameter.
     ///
     /// # Errors
-    /// It is demanded, and the kernel refuses.
+    /// Fails if io_uring is required but unavailable.
     pub fn choose(params: &Params) -> Result<Self, String> {
         Transport::choose_by(params.io_uring, probe)
     }
@@ -58,12 +58,11 @@ impl Transport {
         }
     }
 
-    /// Whether it is io_uring.
     pub fn is_ring(self) -> bool {
         self != Transport::Epoll
     }
 
-    /// Makes the thread of `arbiter` ready to carry connections, and watches it from the current one.
+    /// Sets up the backend on the thread of `arbiter`, and monitors its wake-ups from the current thread.
     pub(super) fn start_on(self, arbiter: &Arbiter, node: &Arc<Node>) {
         let Transport::Ring { is_demanded } = self else {
             return;

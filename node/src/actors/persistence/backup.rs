@@ -1,11 +1,12 @@
-//! BACKUP: the append-only file of one moment, linked into a directory of its own.
+//! BACKUP: a point-in-time copy of the AOF, hard-linked into a separate directory.
 //!
 //! ```text
-//!   START   a rewrite ──▶ its base is linked                      the file is not written anew until SEAL
-//!   SEAL    the journal is cut ──▶ a new increment begins ──▶ those before it are linked, a manifest names them
+//!   START   rewrite the AOF ──▶ link its base                     no further rewrite runs until SEAL
+//!   SEAL    rotate to a new incremental file ──▶ link the earlier ones and write a manifest
 //! ```
-//! Where there is no append-only file (`appendonly no`), there is one for as long as the backup needs it, under another name: no
-//! start shall take it for the data of the node, even if this process is killed meanwhile.
+//!
+//! With `appendonly no`, a temporary AOF exists for the duration of the backup. It has a different name so that it is
+//! never loaded at startup, even after a crash.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -26,8 +27,8 @@ use crate::actors::shard::messages::{AnswerWaiter, CutLog};
 const FAILED: &[u8] = b"-ERR The backup has failed, BACKUP STATUS says why\r\n";
 
 impl Persistence {
-    /// Begins the snapshot of a backup that waits for one; false if none does. Its stage alone says so: a rewrite that was
-    /// scheduled for it could outlast an ABORT, and would leave files from which a later start reads.
+    /// Starts the snapshot of a pending backup, and returns `false` if there is none. This depends only on the backup's
+    /// stage: a scheduled rewrite could outlive an ABORT and leave files that a restart would load.
     pub(super) fn begin_backup(&mut self) -> bool {
         if !self.move_on(Stage::Pending, Stage::Snapshotting, Vec::new()) {
             return false;
@@ -42,7 +43,7 @@ impl Persistence {
         true
     }
 
-    /// The snapshot of the backup is the new base.
+    /// Links the new AOF base into the backup that is waiting for it, if any.
     pub(super) fn keep_base(&mut self) {
         let Some(log) = self
             .log
@@ -55,14 +56,15 @@ impl Persistence {
         let linked = self.link(base.collect());
         match linked {
             Ok(files) => {
-                // If it was aborted meanwhile, the order to remove the files is on its way.
+                // If the backup was aborted in the meantime, a request to remove the files is already queued.
                 self.move_on(Stage::Snapshotting, Stage::Incrementing, files);
             }
             Err(error) => self.fail_backup(&error.to_string()),
         }
     }
 
-    /// Takes the backup to the next stage, with more files. False if a client has aborted it, which can happen at any moment.
+    /// Advances the backup to the next stage and adds `files`. Returns `false` if a client has aborted it, which can
+    /// happen at any time.
     fn move_on(&self, from: Stage, to: Stage, files: Vec<PathBuf>) -> bool {
         let backup = &mut self.node.saving.lock().backup;
         if backup.stage != from {
@@ -76,7 +78,7 @@ impl Persistence {
         true
     }
 
-    /// Whether the append-only file must stay as it is, and be there, for the backup.
+    /// Returns whether a backup needs the AOF to stay open and not be rewritten.
     pub(super) fn is_backed_up(&self) -> bool {
         self.node.saving.lock().backup.needs_log()
     }
@@ -89,7 +91,7 @@ impl Persistence {
         self.shard.do_send(CutLog);
     }
 
-    /// The writer has come to the moment of BACKUP SEAL.
+    /// Completes the backup when the writer reaches the offset of BACKUP SEAL.
     pub(super) fn seal(&mut self, beginning: Beginning, client: u64) {
         let begun = match &mut self.log {
             Some(log) => log
@@ -108,7 +110,7 @@ impl Persistence {
                 info!("the backup is whole");
                 self.answer(client, b"+OK\r\n");
             }
-            // It was aborted meanwhile, and what was removed then has come back in part.
+            // The backup was aborted in the meantime, so remove the files that were just linked.
             Ok(false) => {
                 self.remove_files();
                 self.answer(client, FAILED);
@@ -121,7 +123,7 @@ impl Persistence {
         self.release_log();
     }
 
-    /// Links all increments but the last one, which has just begun, and writes the manifest.
+    /// Links all incremental files except the newly opened one, and writes the manifest.
     fn link_increments(&self, mut manifest: Manifest) -> io::Result<Vec<PathBuf>> {
         manifest.increments.pop();
         manifest.history.clear();
@@ -139,7 +141,7 @@ impl Persistence {
         Ok(files)
     }
 
-    /// Links files into the directory of backups; returns where they are there.
+    /// Hard-links files into the backup directory and returns their new paths.
     fn link(&self, files: Vec<PathBuf>) -> io::Result<Vec<PathBuf>> {
         let params = self.node.params();
         let dir = Path::new(&params.backupdirname);
@@ -154,7 +156,7 @@ impl Persistence {
         Ok(linked)
     }
 
-    /// The backup under way cannot be finished; nothing happens if there is none.
+    /// Marks the running backup, if any, as failed.
     pub(super) fn fail_backup(&mut self, why: &str) {
         let mut state = self.node.saving.lock();
         if !state.backup.is_under_way() || state.backup.stage == Stage::Pending {
@@ -168,7 +170,7 @@ impl Persistence {
         }
     }
 
-    /// With what the names of a new append-only file begin.
+    /// Returns the file name prefix for a new AOF.
     pub(super) fn log_name(&self, params: &Params) -> String {
         let running = self.saves.running.as_ref();
         match !params.appendonly && running.is_some_and(|running| running.is_for_backup) {
@@ -177,21 +179,21 @@ impl Persistence {
         }
     }
 
-    /// Whether the append-only file is there for a backup alone.
+    /// Returns whether the AOF exists only for a backup.
     pub(super) fn has_borrowed_log(&self) -> bool {
         self.log
             .as_ref()
             .is_some_and(|log| log.name() == BACKUP_LOG_NAME)
     }
 
-    /// Removes all backups; one that was under way has been given up.
+    /// Removes the backup files. A running backup has already been aborted.
     pub(super) fn remove_backup(&mut self, client: u64) {
         self.remove_files();
-        // Only ABORT leaves it so, and then nobody needs what was begun for it.
+        // Only ABORT leaves this stage, and then the backup's snapshot and AOF are no longer needed.
         if self.stage() == Stage::Failed && !self.node.params().appendonly {
             match &self.saves.running {
                 Some(running) if running.is_for_backup => self.give_up_snapshot(),
-                // That of BGREWRITEAOF, which goes on.
+                // A rewrite started by BGREWRITEAOF continues.
                 Some(running) if matches!(running.reason, Reason::Rewrite(_)) => {}
                 _ => self.release_log(),
             }
@@ -199,7 +201,7 @@ impl Persistence {
         self.answer(client, b"+OK\r\n");
     }
 
-    /// Removes a backup that was whole for as long as `backup-sealed-ttl` says.
+    /// Removes a sealed backup that is older than `backup-sealed-ttl`.
     pub(super) fn remove_old_backup(&mut self) {
         let ttl = self.node.params().backup_sealed_ttl;
         let mut state = self.node.saving.lock();
@@ -231,7 +233,7 @@ impl Persistence {
     fn empty_backup_directory(&self) {
         let params = self.node.params();
         let Ok(files) = fs::read_dir(&params.backupdirname) else {
-            // There has never been one.
+            // No backup has been made yet.
             return;
         };
         for file in files.flatten() {
@@ -243,7 +245,7 @@ impl Persistence {
         }
     }
 
-    /// No backup needs the append-only file any more: it ends unless there is to be one anyway.
+    /// Closes the AOF after a backup, unless `appendonly` needs it.
     pub(super) fn release_log(&mut self) {
         if self.has_borrowed_log() {
             self.end_log();
@@ -253,7 +255,7 @@ impl Persistence {
         }
     }
 
-    /// Those of a process that was killed, too.
+    /// Removes the files of temporary backup AOFs, including those left by a crash.
     pub(super) fn remove_borrowed_files(&self) {
         let (params, locks) = (self.node.params(), &self.node.file_locks);
         let Ok(files) = fs::read_dir(&params.appenddirname) else {

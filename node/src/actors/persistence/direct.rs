@@ -1,8 +1,8 @@
-//! Small appends are written by the thread of the keys itself.
+//! Lets the shard's thread append small batches to the AOF itself.
 //!
-//! A write into the page cache takes a few microseconds; waking the disk thread and being woken by it takes ten times as long, which
-//! halves the rate of a single client. Whatever is likely to wait for the disk stays with the disk thread: syncs, appends during a
-//! sync or a snapshot, large appends, and all appends for a while after one that was slow.
+//! A write to the page cache takes a few microseconds. A round trip to the disk thread takes ten times as long, which
+//! halves the throughput of a single client. Anything that is likely to block stays on the disk thread: fsyncs, appends
+//! during an fsync or a snapshot, large appends, and all appends for a while after a slow one.
 
 use std::sync::{Mutex, Weak};
 use std::time::{Duration, Instant};
@@ -11,18 +11,19 @@ use almandine_catalog::params::Demand;
 
 use super::Persistence;
 
-/// Bytes beyond which the copy into the page cache is worth another thread.
+/// Appends larger than this many bytes go to the disk thread.
 const DIRECT_MAX: u64 = 32 << 10;
-/// An append that takes so long has waited for the disk; the disk thread makes all appends for [`BACK_OFF`] then.
+/// An append that takes this long has blocked on the disk. Direct writes are then disabled for [`BACK_OFF`].
 const SLOW: Duration = Duration::from_millis(5);
 const BACK_OFF: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// A handle for appending to the AOF from a shard's thread.
 #[derive(Debug, Clone)]
 pub struct DirectWriter(pub(super) Weak<Mutex<Persistence>>);
 
 impl DirectWriter {
-    /// Writes what the journal holds on the calling thread. False = the `PersistenceActor` must be called; it is never waited for.
+    /// Writes the pending journal on the calling thread, without waiting for the lock. Returns `false` if
+    /// `PersistenceActor` must do it.
     pub fn try_write(&self) -> bool {
         let Some(state) = self.0.upgrade() else {
             return false;
@@ -44,7 +45,7 @@ impl Persistence {
         written(self) >= end
     }
 
-    /// Whether an append is one `write(2)` that nothing else of this node competes with.
+    /// Returns whether an append would be a single `write(2)` with no competing disk I/O from this node.
     fn is_idle(&self) -> bool {
         let is_busy = self.is_syncing
             || self.is_suspended
@@ -58,7 +59,7 @@ impl Persistence {
             && self.slow_at.is_none()
     }
 
-    /// An append has ended, on either thread.
+    /// Records the duration of an append, on either thread.
     pub(super) fn note_append(&mut self, began: Instant) {
         let now = Instant::now();
         match now - began > SLOW {

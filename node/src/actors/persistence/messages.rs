@@ -1,4 +1,4 @@
-//! What the `PersistenceActor` is told.
+//! Messages to and from `PersistenceActor`.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,12 +9,12 @@ use almandine_storage::aof::{Beginning, LogError};
 
 use crate::actors::shard::messages::Undone;
 
-/// The journal holds effects that the append-only file has not taken. Sent by whoever appended the first of them.
+/// The journal has writes that are not in the AOF. Sent by the thread that appended the first of them.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct WritePending;
 
-/// What the files are to do. Sent by handlers of commands, who have looked whether it can be done, and by `ConfigActor`.
+/// A persistence operation. Sent by command handlers, which have validated it, and by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct CarryOut(pub FileOrder);
@@ -34,74 +34,74 @@ pub struct EmptySnapshotWritten {
     pub outcome: io::Result<()>,
 }
 
-/// Take a last snapshot, whatever is under way, and tell how it went. Sent by `NodeActor`.
+/// Cancels any running snapshot and saves a final one for the shutdown. Sent by `NodeActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct SaveForEnd(pub Recipient<SavedForEnd>);
 
-/// The last snapshot is on the disk, or not (the log says why). Sent by `PersistenceActor`.
+/// The reply to [`FinalSave`]: whether the snapshot is on disk. A failure has been logged.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct SavedForEnd(pub bool);
 
-/// Nobody appends any more: write and sync what there is. Sent by `NodeActor`, who waits for the answer.
+/// Writes and fsyncs the rest of the journal after appends have stopped. Sent by `NodeActor`, which waits for the
+/// reply.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Finish;
 
-/// A snapshot is on the disk, or is not. Sent by the actor that writes it.
+/// A snapshot has been written or has failed. Sent by `SnapshotFileActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct SnapshotWritten {
-    /// Which.
     pub id: u64,
-    /// Bytes of the file.
+    /// The file size in bytes.
     pub outcome: io::Result<u64>,
-    /// Changes of keys before it began.
+    /// The keyspace change count at the start of the snapshot.
     pub changes: u64,
 }
 
-/// Everything up to `offset` is on the disk, or is not. Sent by `SyncActor`.
+/// The result of an fsync up to `offset`. Sent by `SyncActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Synced {
-    /// What was written when the sync began.
+    /// The written offset when the fsync started.
     pub offset: u64,
-    /// How often the files had been replaced by then.
+    /// Identifies the set of files that was fsynced.
     pub replaced: u64,
-    /// Whether it is safe.
     pub outcome: Result<(), LogError>,
 }
 
-/// Write nothing any more: all files are about to be replaced. Sent by the link to the primary, which sends [`Replace`] or
-/// [`Resume`] next.
+/// Stops writing because the files are about to be replaced. Sent by `PrimaryLinkActor`, which follows with [`Replace`]
+/// or [`Resume`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Suspend;
 
-/// Write on. Sent by the link to the primary.
+/// Resumes writing. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Resume;
 
-/// The data set is another one: it begins with the snapshot at `base`, which is synced, and goes on in the journal. Sent by the link to the primary.
+/// Replaces the AOF after a full resync. The fsynced snapshot at `base` becomes its base, followed by the journal. Sent
+/// by `PrimaryLinkActor`.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct Replace {
-    /// The snapshot; it gets another name.
+    /// The snapshot file, which is renamed.
     pub base: PathBuf,
-    /// Where the journal goes on.
+    /// The journal position that follows the snapshot.
     pub beginning: Beginning,
 }
 
-/// As [`Suspend`], if the files can be taken back to `offset`; the answer says whether they can. Sent by the link to the primary,
-/// which sends [`Truncate`] or [`Resume`] next.
+/// Like [`Suspend`], but only if the files can be rewound to `offset`; replies whether they can. Sent by
+/// `PrimaryLinkActor`, which follows with [`Truncate`] or [`Resume`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "bool")]
 pub struct SuspendForRewind {
     /// The last offset that the primary shares.
     pub offset: u64,
-    /// What the stream holds after it.
+    /// The contents of the stream after `offset`.
     pub undone: Undone,
 }
 
@@ -109,6 +109,6 @@ pub struct SuspendForRewind {
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Truncate {
-    /// As in [`SuspendForRewind`].
+    /// The last offset that the primary shares.
     pub offset: u64,
 }

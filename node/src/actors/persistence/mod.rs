@@ -1,20 +1,23 @@
-//! The files of the node. Started by `NodeActor` on a thread of its own, which may wait for the disk; owns the append-only
-//! file; tells the gates how far the journal is safe; decides when a snapshot is taken and when the append-only file is
-//! written anew.
+//! AOF writes, snapshots, AOF rewrites and backups.
+//!
+//! `NodeActor` starts `PersistenceActor` on a dedicated thread that may block on the disk. It owns the AOF, schedules
+//! snapshots and rewrites, and notifies the reply gates as the journal is written and fsynced. It accepts the messages
+//! in `messages.rs`. If it stops, the process exits.
 //!
 //! ```text
-//!   shards ──WriteDown──▶ PersistenceActor ──write(2)──▶ increment
+//!   shards ──WritePending──▶ PersistenceActor ──write(2)──▶ incremental AOF
 //!                              │  ▲
 //!                    Advanced  │  └──Synced── SyncActor ──fdatasync(2), once a second
 //!                              ▼
-//!                         GateActors: held replies leave
+//!                         ReplyGateActors: release held replies
 //!
 //!   saves.rs ──WriteSnapshot──▶ SnapshotFileActor ◀──parts── ShardActor       rewrite.rs: a snapshot becomes the base
 //!       ▲                              │
 //!       └───────SnapshotWritten────────┘
 //! ```
-//! All that was appended while one write was under way is written by the next: the busier the node, the larger the groups.
-//! While the actor is idle, shards write small groups themselves (direct.rs).
+//!
+//! Writes use group commit: everything appended during one write goes into the next, so batches grow with the load.
+//! While the actor is idle, shards write small batches themselves (`direct.rs`).
 
 mod backlog;
 mod backup;
@@ -53,23 +56,24 @@ use super::exit_guard::ExitGuard;
 use super::shard::ShardActor;
 use crate::actors::gate::Gates;
 
-/// Mailbox; bounds `send` only.
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 1024;
-/// How often the file is synced with `everysec`.
+/// The fsync interval for `appendfsync everysec`.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// How long until a write that the disk had no room for is tried again.
+/// The retry interval while the disk is full.
 const RETRY: Duration = Duration::from_millis(50);
-/// How long replies wait for room: whoever frees some at once is not noticed, and everybody hears something within a second.
+/// How long replies wait while the disk is full. A brief shortage goes unnoticed, and every client gets a reply within
+/// a second.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// Writes the AOF and schedules snapshots.
 pub struct PersistenceActor {
     /// Shared with [`DirectWriter`].
     state: Arc<Mutex<Persistence>>,
     _exit_guard: ExitGuard,
 }
 
-/// The files, and the work on them that is under way.
+/// The open files and the operations in progress.
 struct Persistence {
     node: Arc<Node>,
     gates: Arc<Gates>,
@@ -77,36 +81,36 @@ struct Persistence {
     syncer: Option<Addr<SyncActor>>,
     /// Taken from the journal and not written yet.
     buffer: Vec<u8>,
-    /// The offset after the buffer.
+    /// The journal offset at the end of `buffer`.
     buffer_end: u64,
-    /// Since when the disk has no room for the buffer.
+    /// When writes started to fail for lack of disk space.
     stuck: Option<Instant>,
     is_syncing: bool,
     saves: Saves,
-    /// A rewrite whose increment is begun.
+    /// A rewrite whose new incremental file has been opened.
     rewrite: Option<Rewrite>,
-    /// Who waits for the end of a backup.
+    /// The client that is waiting for BACKUP SEAL.
     sealing: Option<u64>,
     shard: Addr<ShardActor>,
     snapshot_files: Option<Addr<SnapshotFileActor>>,
     /// Whether all files are about to be replaced.
     is_suspended: bool,
-    /// By what, while the disk has no room for it.
+    /// A replacement that is waiting for disk space.
     replacing: Option<Replace>,
-    /// How often they were.
+    /// Incremented when the files are replaced or truncated, so that stale fsync results are ignored.
     replaced: u64,
-    /// How often the journal had changed its ids when the manifest was told.
+    /// The journal's count of replication ID changes when the manifest was last updated.
     terms: Option<u64>,
     sync_thread: Arbiter,
     snapshot_thread: Arbiter,
-    /// When an append was slow last, unless that is long ago.
+    /// The time of the last slow append, if it was recent.
     slow_at: Option<Instant>,
 }
 
 impl PersistenceActor {
-    /// Opens the append-only file if there is to be one. The journal stands at the offset after what was `found`.
+    /// Opens the AOF if it is enabled. The journal must be at the end offset of the `loaded` files.
     ///
-    /// If `appendonly` was turned on during loading, no append-only file holds the loaded keys: a rewrite creates it later.
+    /// If `appendonly` was turned on during loading, no AOF holds the loaded keys; a rewrite creates it later.
     pub fn new(
         node: Arc<Node>,
         gates: Arc<Gates>,
@@ -168,13 +172,13 @@ impl PersistenceActor {
         })
     }
 
-    /// For the threads of the shards.
+    /// Returns a handle with which shard threads append directly.
     pub fn direct_writer(&self) -> DirectWriter {
         DirectWriter(Arc::downgrade(&self.state))
     }
 
     fn state(&self) -> MutexGuard<'_, Persistence> {
-        // The end of this actor is that of the node.
+        // A panic here exits the process.
         self.state
             .lock()
             .expect("nobody has panicked amid an append")
@@ -193,7 +197,8 @@ impl Persistence {
         while self.write_next() {}
     }
 
-    /// Writes one group, or begins the next increment. False if there was nothing, or the disk has no room.
+    /// Writes one batch or opens the next incremental file. Returns `false` if there was nothing to do or the disk is
+    /// full.
     fn write_next(&mut self) -> bool {
         if self.buffer.is_empty() {
             match self.node.journal.take_unwritten(&mut self.buffer) {
@@ -211,7 +216,7 @@ impl Persistence {
         self.write_buffer()
     }
 
-    /// The disk has no room: what waits is tried again later, and nothing more may come.
+    /// Refuses new writes because the disk is full. The pending data is retried later.
     fn rest(&mut self, error: &std::io::Error) {
         let since = *self.stuck.get_or_insert_with(|| {
             warn!(%error, "the append-only file cannot be written: writes are refused until it can");
@@ -232,13 +237,13 @@ impl Persistence {
             info!("the append-only file can be written again");
             self.node.journal.set_stuck(false);
             self.node.refuse_writes(Cause::Log, None);
-            // A rewrite that has failed for want of room need not wait any longer.
+            // A rewrite that failed for lack of space may be retried immediately.
             self.node.saving.lock().rewrite.failures = 0;
             self.show_log();
         }
     }
 
-    /// False if the disk has no room for all of it; the rest is tried again later.
+    /// Appends the buffer to the AOF. Returns `false` if the disk is full; the rest is retried later.
     fn write_buffer(&mut self) -> bool {
         let Some(log) = &mut self.log else {
             self.buffer.clear();
@@ -265,7 +270,7 @@ impl Persistence {
         true
     }
 
-    /// INFO shows how large the file is.
+    /// Publishes the AOF's size and status for INFO.
     fn show_log(&self) {
         let Some(log) = &self.log else { return };
         if let Some(shown) = &mut self.node.saving.lock().log {
@@ -299,7 +304,8 @@ impl Persistence {
     }
 }
 
-/// The append-only file that `found` names, or a new one. Where it is to begin with a snapshot, that has been read.
+/// Opens the AOF of the `loaded` manifest, or creates one. A snapshot that is to become its base has already been
+/// loaded.
 fn open(
     params: &Params,
     found: Option<Manifest>,
@@ -312,7 +318,7 @@ fn open(
     Log::open(&RealDisk, dir, name, found, end)
 }
 
-/// What the system says of an error, as other servers quote it: without its number.
+/// Formats an OS error without its number, as Redis does.
 fn cause(error: &std::io::Error) -> String {
     let text = error.to_string();
     match text.split_once(" (os error ") {
@@ -321,12 +327,12 @@ fn cause(error: &std::io::Error) -> String {
     }
 }
 
-/// Why the system has failed.
+/// Returns the underlying cause of an AOF error.
 fn reason(error: &LogError) -> Option<String> {
     std::error::Error::source(error).map(ToString::to_string)
 }
 
-/// What the file holds is not known any more: nothing may be acknowledged from here on.
+/// Exits the process. The contents of the AOF are unknown, so no further write may be acknowledged.
 fn give_up(error: &LogError) -> ! {
     let cause = reason(error);
     error!(%error, cause, "the append-only file is lost: the node stops");
@@ -358,7 +364,7 @@ impl Actor for PersistenceActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.set_mailbox_capacity(MAILBOX);
-        // Where it shares a processor with a shard, it writes what a whole round of clients has asked for and not what one has.
+        // On a CPU shared with a shard, not preempting it lets each write cover many clients instead of one.
         process::preempt_nobody();
         let me = &mut *self.state();
         let tell = ctx.address().recipient();
@@ -372,7 +378,7 @@ impl Actor for PersistenceActor {
         ctx.run_later(saves::LOOK, Self::tick);
         ctx.run_interval(SYNC_INTERVAL, |me, _| me.state().begin_sync());
 
-        // Effects may have been appended before anybody could be called.
+        // Writes may have been journalled before this actor could be notified.
         me.write_down();
     }
 }
@@ -386,7 +392,7 @@ impl Handler<WritePending> for PersistenceActor {
 }
 
 impl Persistence {
-    /// What replies wait for may have become less; there may be an append-only file to begin or to end.
+    /// Applies parameter changes, which may alter the fsync policy or enable or disable the AOF.
     fn reconfigure(&mut self) {
         let params = self.node.params();
         if params.durability() == Demand::Synced
@@ -436,7 +442,7 @@ impl Handler<Synced> for PersistenceActor {
         let me = &mut *self.state();
         me.is_syncing = false;
         match synced.outcome {
-            // Those files are no more.
+            // The fsync was for files that have since been replaced.
             _ if synced.replaced != me.replaced => {}
             Ok(()) => me.advance(synced.offset, true),
             Err(error) => give_up(&error),

@@ -1,4 +1,4 @@
-//! Whose stream the files are, and how the data set of a primary takes the place of all files.
+//! The AOF's part in replication: records replication IDs in the manifest, and replaces the files after a full resync.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
@@ -16,7 +16,8 @@ use super::rewrite::remove_history;
 use super::{Persistence, PersistenceActor, give_up};
 
 impl Persistence {
-    /// Says in the manifest whose stream follows, before anything of it is written. False if the disk has no room for it.
+    /// Records a new replication ID in the manifest before any of its writes are appended. Returns `false` if the disk
+    /// is full.
     pub(super) fn note_terms(&mut self) -> bool {
         let changes = self.node.journal.term_changes();
         if self.terms == Some(changes) {
@@ -36,8 +37,8 @@ impl Persistence {
     }
 }
 
-/// The same when the node has just started, before any replica hears of the present id: whoever is killed with an id that no
-/// file holds is a stranger afterwards. Returns how often the ids had changed by then; none if the disk has no room.
+/// Records the replication IDs at startup, before any replica learns the current one. An ID that is not on disk would
+/// be unknown after a crash. Returns the count of ID changes, or `None` if the disk is full.
 pub(super) fn first_terms(node: &Node, log: &mut Log<RealDisk>) -> Result<Option<u64>, LogError> {
     let changes = node.journal.term_changes();
     match log.set_terms(terms(&node.journal.history())) {
@@ -47,7 +48,7 @@ pub(super) fn first_terms(node: &Node, log: &mut Log<RealDisk>) -> Result<Option
     }
 }
 
-/// Replicas that are far behind are sent these files.
+/// Registers the incremental files with the journal, so that lagging replicas can be served from them.
 pub(super) fn show_files(node: &Node, log: Option<&Log<RealDisk>>) {
     let increments = log.iter().flat_map(|log| {
         let increments = log.manifest().increments.iter();
@@ -64,7 +65,7 @@ pub(super) fn show_files(node: &Node, log: Option<&Log<RealDisk>>) {
     }
 }
 
-/// The end of the file is the backlog of a node that has just started, for replicas that come back.
+/// Refills the replication backlog from the end of the AOF at startup, for partial resyncs.
 pub(super) fn recall(node: &Node, log: &Log<RealDisk>) -> io::Result<()> {
     let Some(last) = log.manifest().increments.last() else {
         return Ok(());
@@ -84,7 +85,7 @@ pub(super) fn recall(node: &Node, log: &Log<RealDisk>) -> io::Result<()> {
     Ok(())
 }
 
-/// The ids as the manifest holds them.
+/// Converts the replication history to manifest terms.
 fn terms(history: &History) -> Vec<Term> {
     let earlier = history.earlier().iter().map(|(id, end)| Term {
         id: id.to_string(),
@@ -112,7 +113,7 @@ impl Handler<Resume> for PersistenceActor {
 
     fn handle(&mut self, _: Resume, _: &mut Context<Self>) {
         let me = &mut *self.state();
-        // An earlier data set may still wait for room.
+        // An earlier replacement may still be waiting for disk space.
         me.is_suspended = me.replacing.is_some();
         me.write_down();
     }
@@ -130,7 +131,7 @@ impl Handler<Replace> for PersistenceActor {
             me.release_log();
         }
         if me.rewrite.take().is_some() {
-            // Its increment is one of the files that go.
+            // The rewrite's incremental file is about to be removed.
             me.give_up_snapshot();
         }
         let params = me.node.params();
@@ -138,7 +139,7 @@ impl Handler<Replace> for PersistenceActor {
         if me.log.is_none() || !params.appendonly || !RealDisk.exists(&base) {
             return me.detach_log();
         }
-        // The sender removes what has kept its name.
+        // Rename the file, or the sender would remove it.
         let (process, name) = (std::process::id(), &params.appendfilename);
         let kept = base.with_file_name(format!("temp-base-{process}-{name}.rdb"));
         let base = match RealDisk.rename(&base, &kept) {
@@ -161,7 +162,8 @@ impl Persistence {
         self.write_down();
     }
 
-    /// The keys are those of another data set already; the files become so as soon as the disk has room.
+    /// Attempts the pending replacement of the AOF. The dataset in memory is already replaced, so this is retried while
+    /// the disk is full.
     pub(super) fn replace(&mut self) {
         let Some(Replace { base, beginning }) = self.replacing.take() else {
             return;
@@ -170,7 +172,7 @@ impl Persistence {
             match log.replace(&base, beginning, terms(&self.node.journal.history())) {
                 Ok(()) => {
                     remove_history(log);
-                    // The new base is no growth that calls for a rewrite.
+                    // The new base must not count as growth that triggers a rewrite.
                     if let Some(shown) = &mut self.node.saving.lock().log {
                         (shown.size, shown.base_size) = (log.size(), log.size());
                     }
@@ -179,7 +181,7 @@ impl Persistence {
                     self.replacing = Some(Replace { base, beginning });
                     return self.rest(&cause);
                 }
-                // No file holds the keys.
+                // The dataset in memory is not in any AOF.
                 Err(error) => give_up(&error),
             }
         }
@@ -189,7 +191,7 @@ impl Persistence {
     }
 }
 
-/// Whether it will go better when there is room on the disk, or fewer files are open.
+/// Returns whether the error is a lack of disk space or file descriptors.
 fn may_pass(error: &io::Error) -> bool {
     let is_full = [
         ErrorKind::StorageFull,

@@ -1,9 +1,9 @@
-//! Writing the append-only file anew: a snapshot becomes its base, and what is written meanwhile the increment after it.
+//! AOF rewrites. A snapshot becomes the new base, and concurrent writes go to a new incremental file.
 //!
 //! ```text
-//!   order ──▶ the shard's moment: the journal is cut ──▶ the writer comes to the cut: a new increment begins
+//!   request ──▶ the shard marks the snapshot's offset in the journal ──▶ the writer rotates to a new incremental file there
 //!                    │
-//!                    └──▶ snapshot in a temporary file ──▶ it is whole: the base is replaced, the old files go
+//!                    └──▶ snapshot in a temporary file ──▶ when complete, it becomes the base and old files are removed
 //! ```
 
 use std::io;
@@ -23,15 +23,15 @@ use super::saves::Reason;
 use super::snapshot_file::WriteSnapshot;
 use super::{Persistence, give_up, reason};
 
-/// After so many failures in a row a rewrite for reasons of growth is tried only once a minute, then less often.
+/// Consecutive failures after which automatic rewrites back off, starting at one minute.
 const FAILURES_MAX: u64 = 3;
-/// How soon it is tried again to begin an append-only file.
+/// The delay before retrying a failed attempt to create the AOF.
 const RETRY: Duration = Duration::from_secs(5);
-/// Longest pause between two of them.
+/// The longest backoff between automatic rewrites.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 impl Persistence {
-    /// What is to be written as the next base.
+    /// Builds the snapshot request for a new base.
     pub(super) fn base_order(&self, id: u64, form: BaseForm) -> io::Result<WriteSnapshot> {
         let params = self.node.params();
         let dir = Path::new(&params.appenddirname);
@@ -52,7 +52,7 @@ impl Persistence {
         }
     }
 
-    /// Whether the file has grown enough since it was written anew.
+    /// Returns whether the AOF has grown enough for an automatic rewrite.
     pub(super) fn has_grown(&self) -> bool {
         let params = self.node.params();
         let Some(log) = self.log.as_ref().filter(|_| self.stuck.is_none()) else {
@@ -68,7 +68,7 @@ impl Persistence {
         growth >= u128::from(percentage) + 100 && !pauses(&state.rewrite)
     }
 
-    /// The writer has come to the cut: everything from there on goes to a new increment.
+    /// Switches to a new incremental file when the writer reaches a rotation point in the journal.
     pub(super) fn begin_increment(&mut self, beginning: Beginning) {
         if let Some(client) = self.sealing.take() {
             return self.seal(beginning, client);
@@ -77,7 +77,7 @@ impl Persistence {
         let running = running.filter(|running| !running.is_given_up);
         let running = running.map(|running| (running.reason, running.temporary.clone()));
         let Some((Reason::Rewrite(form), temporary)) = running else {
-            // The rewrite was given up before it came so far.
+            // The rewrite was cancelled before this point.
             return self.without_new_log();
         };
         let begun = match &mut self.log {
@@ -91,7 +91,7 @@ impl Persistence {
         };
         match begun {
             Ok(mut rewrite) => {
-                // The snapshot was given its name before it was known whether the log is one for a backup.
+                // The snapshot was named before it was known whether this AOF is a temporary one for a backup.
                 rewrite.temporary = temporary;
                 self.rewrite = Some(rewrite);
                 show_files(&self.node, self.log.as_ref());
@@ -118,12 +118,12 @@ impl Persistence {
         locked.map_err(|error| LogError::Io("lock", dir.join(&name), io::Error::other(error)))?;
         let (log, rewrite) = Log::begin_anew(&RealDisk, &dir, &name, beginning, form)?;
         self.log = Some(log);
-        // Its manifest names none yet.
+        // The new manifest has no replication IDs yet.
         self.terms = None;
         Ok(rewrite)
     }
 
-    /// The snapshot is in its temporary file, or not.
+    /// Completes or fails a rewrite once its snapshot has finished.
     pub(super) fn base_ended(&mut self, outcome: io::Result<u64>) {
         if let Err(error) = outcome {
             return self.rewrite_failed(&error);
@@ -161,12 +161,12 @@ impl Persistence {
         self.forget_rewrite();
     }
 
-    /// The rewrite is over without a new base; the increment that it has begun counts.
+    /// Cleans up after a rewrite that produced no base. Its incremental file remains part of an existing AOF.
     pub(super) fn forget_rewrite(&mut self) {
         self.fail_backup("its snapshot was given up");
         self.rewrite = None;
         if !self.has_base() {
-            // What was appended since the cut belongs to no base.
+            // The writes since the rotation have no base.
             self.log = None;
             self.remove_borrowed_files();
         }
@@ -181,12 +181,12 @@ impl Persistence {
         }
     }
 
-    /// Whether the append-only file is whole: the first rewrite makes it so where it is begun while the node runs.
+    /// Returns whether the AOF is complete. One that is enabled at run time is complete only after its first rewrite.
     pub(super) fn has_base(&self) -> bool {
         self.node.saving.lock().log.is_some()
     }
 
-    /// Whether there shall be an append-only file that is not there yet.
+    /// Returns whether the AOF is enabled but missing, and an attempt to create it is due.
     pub(super) fn wants_log(&self) -> bool {
         let state = self.node.saving.lock();
         let may_try = |ended: Instant| ended.elapsed() > RETRY;
@@ -194,8 +194,8 @@ impl Persistence {
         is_missing && (state.rewrite.failures == 0 || state.rewrite.ended.is_none_or(may_try))
     }
 
-    /// Ends an append-only file that `appendonly` no longer asks for. Done before any snapshot begins: the message about a changed
-    /// parameter comes by way of the `ConfigActor`, so the client's next command may overtake it.
+    /// Closes the AOF if `appendonly` has been turned off. Called before any snapshot starts, because the notification
+    /// goes through `ConfigActor` and the client's next command may overtake it.
     pub(super) fn follow_appendonly(&mut self) {
         if self.node.params().appendonly {
             if self.has_borrowed_log() {
@@ -207,7 +207,7 @@ impl Persistence {
         }
     }
 
-    /// There shall be none any more: what there is stays as it is.
+    /// Flushes and closes the AOF, leaving its files on disk.
     pub(super) fn end_log(&mut self) {
         self.write_down();
         if let Some(log) = &mut self.log
@@ -235,7 +235,7 @@ impl Persistence {
     }
 }
 
-/// What does not count any more goes, now or after the next rewrite.
+/// Removes obsolete AOF files. A failure is retried after the next rewrite.
 pub(super) fn remove_history(log: &mut Log<RealDisk>) {
     if let Err(error) = log.remove_history() {
         if error.is_final() {
@@ -246,7 +246,7 @@ pub(super) fn remove_history(log: &mut Log<RealDisk>) {
     }
 }
 
-/// After several failures the next try waits: one minute, two, four, ... as in Redis.
+/// Returns whether rewrites are backing off after repeated failures: 1, 2, 4, ... minutes, as in Redis.
 fn pauses(rewrite: &Job) -> bool {
     let Some(beyond) = rewrite.failures.checked_sub(FAILURES_MAX) else {
         return false;

@@ -1,4 +1,4 @@
-//! When a snapshot is taken, and what its end means.
+//! Schedules snapshots and handles their results.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -19,22 +19,22 @@ use super::snapshot_file::{CancelSnapshotFile, WriteSnapshot};
 use super::{Persistence, PersistenceActor};
 use crate::actors::shard::messages::{AnswerWaiter, ReloadLog};
 
-/// How often save points and the growth of the append-only file are looked at.
+/// The interval between checks of save points and AOF growth.
 pub(super) const LOOK: Duration = Duration::from_millis(250);
 
-/// The error of Redis while snapshots fail.
+/// Redis's error for writes after a failed snapshot.
 const MISCONF: &str = "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. \
      Commands that may modify the data set are disabled, because this instance is configured to report errors during writes \
      if RDB snapshotting fails (stop-writes-on-bgsave-error option). Please check the Redis logs for details about the RDB \
      error.";
 
-/// What is under way and what comes next.
+/// The running snapshot and the queued requests.
 #[derive(Default)]
 pub(super) struct Saves {
     pub(super) running: Option<Running>,
     /// Clients that wait for a snapshot while another is being taken.
     waiting: VecDeque<u64>,
-    /// Who wants a last snapshot.
+    /// The actor that is waiting for the final snapshot at shutdown.
     end: Option<Recipient<SavedForEnd>>,
 }
 
@@ -44,13 +44,13 @@ pub(super) struct Running {
     pub(super) reason: Reason,
     pub(super) temporary: PathBuf,
     pub(super) is_given_up: bool,
-    /// Whether FLUSHALL has written the snapshot file since this one was ordered.
+    /// Whether FLUSHALL has written the snapshot file since this one was requested.
     pub(super) is_superseded: bool,
-    /// Whether it began as the base of a backup, whatever has become of that.
+    /// Whether the snapshot was started for a backup, even one that has since been aborted.
     pub(super) is_for_backup: bool,
 }
 
-/// What for.
+/// The reason for taking a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reason {
     Background,
@@ -66,7 +66,7 @@ pub(super) fn temporary_snapshot(params: &Params) -> PathBuf {
 }
 
 impl Persistence {
-    /// Backups, save points, and what was scheduled. Called every [`LOOK`].
+    /// Starts any backup, rewrite or save that is due. Called every [`CHECK_INTERVAL`].
     pub(super) fn look_after_files(&mut self) {
         self.follow_appendonly();
         self.remove_old_backup();
@@ -86,7 +86,7 @@ impl Persistence {
             )
         };
         let params = self.node.params();
-        // What the node starts by itself waits for the dataset; the shard would refuse the snapshot.
+        // Automatic snapshots wait for the dataset, because the shard would refuse them.
         let has_data = !self.node.lacks_dataset();
         let is_log_due = has_data && (self.wants_log() || self.has_grown());
         if !is_backed_up && (rewrites || is_log_due) {
@@ -99,8 +99,9 @@ impl Persistence {
         }
     }
 
-    /// Whether a replica is away that may need the increments which a rewrite has removed. They are not kept without need: the
-    /// kernel frees them before it closes the sockets of a killed process, which delays the failover.
+    /// Returns whether a disconnected replica may need the incremental files that a rewrite has removed. They are kept
+    /// open only if so: the kernel frees them before it closes the sockets of a killed process, which delays the
+    /// failover.
     fn misses_replica(&self) -> bool {
         let replication = &self.node.replication;
         let view = self.node.cluster.as_ref().map(|it| it.cluster_view());
@@ -153,7 +154,7 @@ impl Persistence {
         files.do_send(order);
     }
 
-    /// Nobody needs the one under way any more.
+    /// Cancels the running snapshot without counting it as a failure.
     pub(super) fn give_up_snapshot(&mut self) {
         if let Some(running) = &mut self.saves.running {
             running.is_given_up = true;
@@ -161,18 +162,18 @@ impl Persistence {
         self.break_snapshot_off();
     }
 
-    /// Without the rest the one under way is worth nothing.
+    /// Makes `SnapshotFileActor` stop writing the running snapshot.
     pub(super) fn break_snapshot_off(&self) {
         if let (Some(running), Some(files)) = (&self.saves.running, &self.snapshot_files) {
             files.do_send(CancelSnapshotFile(running.id));
         }
     }
 
-    /// The node ends: the file of the snapshot under way goes, whoever still writes it.
+    /// Removes the running snapshot's temporary file at shutdown, even if it is still being written.
     pub(super) fn remove_temporary(&mut self) {
         if let Some(running) = self.saves.running.take() {
             info!("There is a snapshot being written. It is given up.");
-            // It may not be there yet, or not any more.
+            // The file may not exist yet, or may have been renamed.
             let _ = RealDisk.remove(&running.temporary);
         }
     }
@@ -214,7 +215,7 @@ impl Persistence {
         }
     }
 
-    /// Writes are refused after a snapshot has failed, if that is wished.
+    /// Refuses or allows writes according to the last snapshot's result and `stop-writes-on-bgsave-error`.
     pub(super) fn refuse_or_not(&self) {
         let params = self.node.params();
         let has_failed = self.node.saving.lock().snapshot.has_failed;
@@ -243,7 +244,7 @@ impl Handler<CarryOut> for PersistenceActor {
                 me.saves.waiting.push_back(client);
             }
             FileOrder::Save { client } => me.begin_snapshot(Reason::Client(client)),
-            // What is scheduled begins when nothing else is under way any more.
+            // Scheduled work starts once no other snapshot is running.
             FileOrder::SaveInBackground => {
                 me.node.saving.lock().snapshot.is_scheduled = true;
                 me.look_after_files();
@@ -280,7 +281,7 @@ impl Handler<SnapshotWritten> for PersistenceActor {
             changes,
         } = message;
         if outcome.is_ok() {
-            // Nobody may have written since the cut of a rewrite: its increment begins now.
+            // Without writes since a rewrite started, its incremental file has not been opened yet.
             me.write_down();
         }
         let Some(running) = me.saves.running.take_if(|running| running.id == id) else {
@@ -292,12 +293,12 @@ impl Handler<SnapshotWritten> for PersistenceActor {
             Reason::Background | Reason::End if running.is_superseded => {
                 me.node.saving.lock().snapshot.began = None;
             }
-            // The end or FLUSHALL came first. Nothing has failed.
+            // Cancelled by a shutdown or FLUSHALL, which is not a failure.
             Reason::Background if running.is_given_up && outcome.is_err() => {
                 me.node.saving.lock().snapshot.began = None;
             }
             Reason::Rewrite(_) if running.is_given_up => {
-                // It is there only if it was whole before its writer heard of that.
+                // The file exists only if it was completed before the cancellation arrived.
                 let _ = RealDisk.remove(&running.temporary);
                 me.node.saving.lock().rewrite.began = None;
                 me.forget_rewrite();

@@ -1,6 +1,9 @@
-//! The thread that writes snapshots to disk, so that the append-only file never waits for one. Started by
-//! `PersistenceActor` on an arbiter of its own; owns the file that is being written; asks the shard for its parts, and tells
-//! how it went. A file that is not whole is removed.
+//! Writes snapshots to disk.
+//!
+//! `PersistenceActor` starts `SnapshotFileActor` on a dedicated thread, so that the AOF never waits for a snapshot. It
+//! owns the file being written and removes it on failure. It accepts `WriteSnapshot`, `WriteEmptySnapshot`,
+//! `CancelSnapshotFile` and the shard's `SnapshotPart`s. It is not supervised: if it stops, no more snapshots are
+//! written.
 
 use std::fs::File;
 use std::io;
@@ -23,7 +26,7 @@ use crate::actors::shard::messages::{
     AbortSnapshot, SnapshotPart, SnapshotPiece, SnapshotTaken, TakeSnapshot,
 };
 
-/// Mailbox; bounds `send` only.
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 1024;
 
 /// Take a snapshot and write it into a file. Sent by `PersistenceActor`, one at a time.
@@ -32,14 +35,14 @@ const MAILBOX: usize = 1024;
 pub(super) struct WriteSnapshot {
     pub(super) id: u64,
     pub(super) purpose: Purpose,
-    /// Where it is written.
+    /// The path that is written to.
     pub(super) temporary: PathBuf,
-    /// What it is called once it is whole; none = the sender sees to it.
+    /// The final path, or `None` if the sender renames the file.
     pub(super) name: Option<PathBuf>,
     pub(super) syncs_by_steps: bool,
 }
 
-/// Give the snapshot up. Sent by `PersistenceActor`; the answer is a [`SnapshotWritten`] all the same.
+/// Cancels a snapshot. Sent by `PersistenceActor`, which still receives a [`SnapshotWritten`].
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct CancelSnapshotFile(pub(super) u64);
@@ -53,7 +56,7 @@ pub(super) struct WriteEmptySnapshot {
     pub(super) tell: Recipient<EmptySnapshotWritten>,
 }
 
-/// See the module.
+/// Writes one snapshot file at a time.
 pub(super) struct SnapshotFileActor {
     node: Arc<Node>,
     shard: Addr<ShardActor>,
@@ -66,12 +69,11 @@ struct Current {
     file: File,
     behind: WriteBehind,
     size: u64,
-    /// Of keys, before it began.
+    /// The keyspace change count at the start of the snapshot.
     changes: u64,
 }
 
 impl SnapshotFileActor {
-    /// Writes nothing yet.
     pub(super) fn new(
         node: Arc<Node>,
         shard: Addr<ShardActor>,

@@ -1,5 +1,7 @@
-//! The thread that syncs, so that writing goes on meanwhile. Started by `PersistenceActor` on an arbiter of its own; owns
-//! nothing; tells how each sync went.
+//! Fsyncs the AOF in the background, so that appends can continue.
+//!
+//! `PersistenceActor` starts `SyncActor` on a dedicated thread. It owns no state, accepts `Sync` and replies with
+//! `Synced`. It is not supervised: if it stops, background fsyncs stop.
 
 use std::fs::File;
 
@@ -8,19 +10,18 @@ use almandine_storage::aof::Syncer;
 
 use super::messages::Synced;
 
-/// Make a file durable. Sent by `PersistenceActor`, one at a time.
+/// Fsyncs a file. Sent by `PersistenceActor`, one at a time.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Sync {
-    /// The file.
     pub(super) syncer: Syncer<File>,
-    /// What was written when this was sent.
+    /// The written offset when the message was sent.
     pub(super) offset: u64,
-    /// How often the files had been replaced by then.
+    /// Identifies the current set of files.
     pub(super) replaced: u64,
 }
 
-/// See the module.
+/// Runs background fsyncs.
 pub(super) struct SyncActor {
     pub(super) tell: Recipient<Synced>,
 }

@@ -1,12 +1,13 @@
-//! A file that grows is given to the disk as it grows, so that the sync at its end has not to wait for all of it.
+//! Starts writeback of a file as it grows, so that the final fsync has little left to do.
 //!
 //! ```text
-//!   given before    given last       new
+//!   earlier steps   last step        new
 //!   ──────────────┼────────────────┼────────────▶
-//!   on the disk     on its way       in memory
+//!   written         in writeback     dirty
 //! ```
-//! A sync each time would do that too, but the file system commits and the disk empties its cache for each of them, which
-//! whoever shares the machine notices. Nothing counts as durable before the sync at the end.
+//!
+//! Periodic fsyncs would also work, but each one forces a file system commit and a disk cache flush, which slows other
+//! processes on the host. Nothing is durable before the final fsync.
 
 #![cfg_attr(
     target_os = "linux",
@@ -18,24 +19,24 @@ use std::io;
 #[cfg(target_os = "linux")]
 use std::os::fd::AsRawFd;
 
-/// Bytes that are given to the disk together (`rdb-save-incremental-fsync`, `aof-rewrite-incremental-fsync`). Giving them is
-/// work in the kernel that nobody interrupts: with the 4 MiB of Redis a node on a busy processor serves nobody for that long.
+/// Bytes submitted for writeback at once (`rdb-save-incremental-fsync`, `aof-rewrite-incremental-fsync`). The kernel is
+/// not preempted during the submission, so Redis's 4 MiB would stall clients on a busy CPU.
 const STEP: u64 = 512 << 10;
 
-/// See the module.
+/// The writeback progress of one file.
 #[derive(Debug, Default)]
 pub(super) struct WriteBehind {
-    /// Before this offset all is on the disk.
+    /// Writeback has completed up to this offset.
     done: u64,
-    /// Before this one it is there or on its way.
+    /// Writeback has started up to this offset.
     given: u64,
 }
 
 impl WriteBehind {
-    /// The file is `size` bytes long now. Waits while the disk is more than one step behind.
+    /// Records that the file has grown to `size`. Blocks while the disk is more than one step behind.
     ///
     /// # Errors
-    /// The disk could not take what it was given.
+    /// Fails if writeback fails.
     pub(super) fn grown(&mut self, file: &mut File, size: u64) -> io::Result<()> {
         if size - self.given < STEP {
             return Ok(());
@@ -55,7 +56,7 @@ enum Until {
 
 #[cfg(target_os = "linux")]
 fn write_out(file: &mut File, from: u64, to: u64, until: Until) -> io::Result<()> {
-    // A length of 0 would mean all that follows.
+    // A length of 0 would mean the rest of the file.
     if from == to {
         return Ok(());
     }
@@ -69,7 +70,7 @@ fn write_out(file: &mut File, from: u64, to: u64, until: Until) -> io::Result<()
                 | libc::SYNC_FILE_RANGE_WAIT_AFTER
         }
     };
-    // SAFETY: it only reads numbers.
+    // SAFETY: the call takes no pointers.
     match unsafe { libc::sync_file_range(file.as_raw_fd(), from, length, flags) } {
         0 => Ok(()),
         _ => match io::Error::last_os_error() {

@@ -1,8 +1,11 @@
-//! Carries pub/sub messages between the nodes of a cluster. Started by `ConfigActor` on a dedicated thread; owns a queue and a
-//! connection for each node that it sends to, and the connections of the nodes that send to it. If it stops, the process exits.
+//! Carries pub/sub messages between the nodes of a cluster.
 //!
-//! A slow node slows publishers down, because queued messages hold a reservation that shards check. Only messages for a node that
-//! is dead or stalled are dropped.
+//! `ConfigActor` starts `PubSubActor` on a dedicated thread. It owns a queue and a connection for each node that it
+//! sends to, and the connections of the nodes that send to it. It accepts `Broadcast`, `DeliverTo` and `Incoming`. If
+//! it stops, the process exits.
+//!
+//! A slow node slows publishers down, because queued messages hold a reservation that shards check. Only messages for a
+//! node that is dead or stalled are dropped.
 
 mod earlier_release;
 pub mod messages;
@@ -30,7 +33,7 @@ use super::bus::BusActor;
 use super::bus::relay::{Dialer, Incoming};
 use super::exit_guard::ExitGuard;
 
-/// Where the actor is reached once it runs.
+/// The actor's address, set once it starts.
 pub type PubSubAddress = Arc<OnceLock<Addr<PubSubActor>>>;
 
 /// Pub/sub between nodes.
@@ -42,7 +45,7 @@ pub struct PubSubActor {
     _exit_guard: ExitGuard,
 }
 
-/// What the tasks of all connections use.
+/// State shared by all connection tasks.
 struct Links {
     node: Arc<Node>,
     dialer: Dialer,

@@ -33,7 +33,8 @@ pub(super) struct Queue {
 struct State {
     batches: VecDeque<Batch>,
     bytes: usize,
-    /// While the node is dead or stalled: the messages dropped since then. It holds up no publisher meanwhile.
+    /// Set while the node is dead or stalled, to the number of messages dropped. Publishers do not wait for the node in
+    /// that state.
     outage: Option<u64>,
 }
 
@@ -54,7 +55,7 @@ impl Queue {
         }
     }
 
-    /// The node's current bus address, while it is a member.
+    /// Returns the node's current bus address, if it is still a member.
     pub(super) fn target(&self) -> Option<DialOnce> {
         let view = self.links.cluster().cluster_view();
         let address = &view.topology.member(self.peer)?.address;
@@ -92,7 +93,7 @@ impl Queue {
         Some((records, count))
     }
 
-    /// Waits for a message; false if none has come for [`IDLE`].
+    /// Waits for a message. Returns `false` if none arrives within [`IDLE_TIMEOUT`].
     pub(super) async fn wait(&self) -> bool {
         let is_empty = || self.state.borrow().batches.is_empty();
         while is_empty()
@@ -123,7 +124,7 @@ impl Queue {
         self.count_dropped(state, count);
     }
 
-    /// The node accepts messages.
+    /// Records that the node accepts messages, which ends an outage.
     pub(super) fn note_progress(&self) {
         if let Some(dropped) = self.state.borrow_mut().outage.take() {
             let node = self

@@ -1,7 +1,7 @@
-//! The stream of messages on a pub/sub connection. Frames cut it anywhere, so a message may be larger than a frame.
+//! The record format of a pub/sub connection. Frame boundaries are arbitrary, so a message may span several frames.
 //!
 //! ```text
-//!   [is shard u8][channel length u64][message length u64][channel][message]      numbers: high byte first
+//!   [is shard u8][channel length u64][message length u64][channel][message]      integers are big-endian
 //! ```
 
 use std::io;

@@ -12,14 +12,14 @@ use super::earlier_release;
 use super::queue::Queue;
 use crate::actors::bus::relay::{Reader, Writer};
 
-/// The size of a frame at most.
+/// The maximum frame size in bytes.
 const FRAME: usize = 256 << 10;
 /// How long a node that takes no data may hold up publishers, unless `cluster-node-timeout` is longer.
 const STALL: Duration = Duration::from_secs(5);
 /// Pause after a failed connection.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Messages on the current connection.
+/// Message counts for the current connection.
 #[derive(Default)]
 struct Counts {
     sent: Cell<u64>,

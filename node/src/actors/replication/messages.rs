@@ -1,35 +1,36 @@
-//! What the `ReplicationActor` is told.
+//! Messages that `ReplicationActor` accepts.
 
 use actix::Message;
 use almandine_engine::node::orders::Migrate;
 
-/// The node follows another primary, or none. Sent by the shard that ran REPLICAOF; the role itself is changed already.
+/// The node has a different primary, or none. Sent by the shard after it has changed the role.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct RoleChanged;
 
-/// The primary goes on under another id: the replicas come back and learn it. Sent by the link to the primary.
+/// The primary has a new replication ID, so this node's replicas must reconnect to learn it. Sent by
+/// `PrimaryLinkActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct TermBegan;
 
-/// Somebody waits for the acknowledgements of replicas: ask for them. Sent by WAIT.
+/// Requests acknowledgements from the replicas. Sent by WAIT and during a shutdown.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct AskForAcknowledgements;
 
-/// Move keys to another server. Sent by the shard that ran MIGRATE; it is told
+/// Moves keys to another server. Sent by the shard that ran MIGRATE, which then receives
 /// [`Migrated`](crate::actors::shard::messages::Migrated).
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct MoveKeys(pub Migrate);
 
-/// A failover waits for its time. Sent by the shard that ran FAILOVER.
+/// A failover is waiting for its target to catch up. Sent by the shard that ran FAILOVER.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct FailOver;
 
-/// This replica is shutting down: tell the primary now. Sent by `NodeActor`.
+/// Notifies the primary immediately that this replica is shutting down. Sent by `NodeActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct AnnounceShutdown;

@@ -1,5 +1,5 @@
-//! Keys on their way to another server: connects, sends what RESTORE needs, hears what was taken. Connections are kept for a
-//! while, for many keys usually follow each other.
+//! The network side of MIGRATE: sends RESTORE commands to the target and reads the replies. Connections are cached,
+//! because migrations usually come in series.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -16,34 +16,34 @@ use tokio::time::timeout;
 use crate::actors::handshake::Handshakes;
 use crate::actors::stream::Stream;
 
-/// How long a connection is kept without being used, and how many are.
+/// The idle timeout and the maximum number of cached connections.
 const KEPT: Duration = Duration::from_secs(10);
 const KEPT_MAX: usize = 64;
-/// Bytes that are written at a time; each has the whole timeout.
+/// Bytes per write. The timeout applies to each write separately.
 const STEP: usize = 64 << 10;
-/// Longest reply, bytes.
+/// The maximum reply length in bytes.
 const LINE_MAX: usize = 64 << 10;
 
-/// Where keys go, and whether over TLS.
+/// The target's host and port, and whether it uses TLS.
 type Target = (String, String, bool);
 
-/// Connections that wait for more keys.
+/// Idle connections, cached for later migrations.
 #[derive(Clone, Default)]
 pub(super) struct Idle(Rc<RefCell<HashMap<Target, (Stream, Instant)>>>);
 
-/// What has gone wrong.
+/// The step at which a migration failed.
 enum Failure {
     Unreachable,
     Writing,
     Reading,
 }
 
-/// What the other server has said.
+/// The target's replies.
 #[derive(Default)]
 struct Answers {
     /// The error replies to AUTH and SELECT.
     prelude: Vec<String>,
-    /// The replies to RESTORE; an error's text.
+    /// The result of each RESTORE, with the error text on failure.
     keys: Vec<Result<(), String>>,
     seen: usize,
 }
@@ -62,7 +62,7 @@ impl Idle {
         }
     }
 
-    /// Closes those that have waited long enough.
+    /// Closes connections that have been idle for too long.
     pub(super) fn close_old(&self) {
         self.0
             .borrow_mut()
@@ -70,8 +70,8 @@ impl Idle {
     }
 }
 
-/// Does it, over TLS if there are `handshakes`. A connection that was kept may have been closed by the other side: then once more
-/// with a new one.
+/// Runs a migration, over TLS if `handshakes` is given. Retries once on a new connection if a cached one fails before
+/// any reply.
 pub(super) async fn migrate(idle: Idle, order: Migrate, handshakes: Option<Handshakes>) -> Moved {
     let target = (order.host.clone(), order.port.clone(), handshakes.is_some());
     let patience = Duration::from_millis(order.timeout_ms);
@@ -85,7 +85,7 @@ pub(super) async fn migrate(idle: Idle, order: Migrate, handshakes: Option<Hands
     let mut answers = Answers::default();
     let outcome = match connect(&order, patience, handshakes).await {
         Ok(stream) => talk(stream, &order, patience, &mut answers).await,
-        // Redis notices when it writes.
+        // Redis reports a refused connection as a write error.
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Err(Failure::Writing),
         Err(_) => Err(Failure::Unreachable),
     };
@@ -160,7 +160,7 @@ fn conclude(
         .first()
         .or_else(|| keys.iter().find_map(|key| key.as_ref().err()));
     let refused = refused.map(|text| format!("ERR Target instance replied with error: {text}"));
-    // Without its password or in the wrong database the other server has taken nothing that counts.
+    // If AUTH or SELECT failed, no key counts as migrated.
     let taken = keys
         .iter()
         .map(|key| key.is_ok() && prelude.is_empty())

@@ -1,15 +1,18 @@
-//! The links to other nodes. Started by `NodeActor` on the first shard's thread once the files are read; owns the link to the
-//! primary and those to the replicas; keeps the stream alive; tells the shard what was acknowledged.
+//! Supervises the replication links.
+//!
+//! `NodeActor` starts `ReplicationActor` on the first shard's thread once the data is loaded. It owns the links to the
+//! primary and the replicas and the connections of MIGRATE, and adds PING and GETACK to the stream. It accepts the
+//! messages in `messages.rs`, `Attach` and `ChildExited`. If it stops, the process exits.
 //!
 //! ```text
 //!   primary ──stream──▶ PrimaryLinkActor ──────────▶ ShardActor ──▶ journal ──▶ ReplicaLinkActor ──stream──▶ replica
 //!           ◀────ACK───                                                                        ◀────ACK───
 //! ```
-//! migration.rs sends keys to other servers (MIGRATE).
-//! A link to a replica pulls from the journal as fast as its socket takes; nothing is queued for it.
 //!
-//! The links share the shard's thread so that a write crosses no thread between a client's socket and a replica's keys. They leave
-//! all disk I/O to other threads.
+//! A replica link has no queue: it pulls from the journal as fast as its socket accepts data.
+//!
+//! The links share the shard's thread so that a write crosses no thread between a client's socket and a replica's keys.
+//! They leave all disk I/O to other threads.
 
 mod disk;
 pub mod messages;
@@ -44,18 +47,18 @@ use super::shard::ShardActor;
 use super::shard::messages::{AdvanceFailover, Migrated};
 use crate::actors::connection::messages::Attach;
 
-/// Mailbox; bounds `send` only.
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 1024;
-/// How often the links are looked after.
+/// The interval of the periodic maintenance.
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// How often a failover that waits is looked at.
+/// The interval between checks of a pending FAILOVER.
 const FAILOVER_POLL: Duration = Duration::from_millis(10);
-/// A sign of life in the stream.
+/// The heartbeat in the replication stream.
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
-/// Every replica answers this with what it has.
+/// Makes every replica acknowledge its offset.
 const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
 
-/// See the module.
+/// Starts and stops the replication links.
 pub struct ReplicationActor {
     node: Arc<Node>,
     gates: Arc<Gates>,
@@ -65,18 +68,17 @@ pub struct ReplicationActor {
     persistence: Addr<PersistenceActor>,
     primary: Option<Addr<PrimaryLinkActor>>,
     replicas: BTreeMap<u64, Addr<ReplicaLinkActor>>,
-    /// When the stream had its last sign of life, Unix time in milliseconds.
+    /// The Unix time of the last PING.
     pinged_ms: i64,
-    /// Since when no replica is here, Unix time in milliseconds.
+    /// The Unix time since which no replica has been connected.
     alone_since_ms: i64,
-    /// The offset after the last question for acknowledgements.
+    /// The offset after the last GETACK.
     asked: u64,
     idle: Idle,
     _exit_guard: ExitGuard,
 }
 
 impl ReplicationActor {
-    /// A node without links.
     pub fn new(
         node: Arc<Node>,
         gates: Arc<Gates>,
@@ -104,7 +106,7 @@ impl ReplicationActor {
         }
     }
 
-    /// Ends the link to the primary that was, and begins the one to the primary that is.
+    /// Closes the link to the previous primary and connects to the current one, if any.
     fn follow(&mut self, ctx: &mut Context<Self>) {
         if let Some(link) = self.primary.take() {
             link.do_send(Leave);
@@ -136,7 +138,8 @@ impl ReplicationActor {
         offset
     }
 
-    /// Whether another node of the cluster takes over where the stream ends: what came behind that would set this node apart.
+    /// Returns whether another member is taking over at the current offset. Anything appended now would make this node
+    /// diverge.
     fn is_handing_over(&self) -> bool {
         let is_paused = self.node.pause.is_on(Purpose::Failover, now_ms());
         is_paused && !self.node.replication.is_failing_over()
@@ -213,7 +216,7 @@ impl Actor for ReplicationActor {
 impl Handler<RoleChanged> for ReplicationActor {
     type Result = ();
 
-    /// The replicas come back and learn the new id, or find that they need a copy.
+    /// After a promotion, replicas must reconnect to learn the new replication ID or start a full resync.
     fn handle(&mut self, _: RoleChanged, ctx: &mut Context<Self>) {
         self.follow(ctx);
         if !self.node.replication.is_replica() {
@@ -233,7 +236,7 @@ impl Handler<TermBegan> for ReplicationActor {
 impl Handler<AskForAcknowledgements> for ReplicationActor {
     type Result = ();
 
-    /// One question at the end of the stream is enough for all who wait by then.
+    /// One GETACK at the end of the stream covers all clients that are waiting.
     fn handle(&mut self, _: AskForAcknowledgements, _: &mut Context<Self>) {
         if !self.node.replication.is_failing_over() {
             self.ask();
@@ -254,7 +257,7 @@ impl Handler<AnnounceShutdown> for ReplicationActor {
 impl Handler<FailOver> for ReplicationActor {
     type Result = ();
 
-    /// This question is the last word of the stream: whoever has heard it has everything.
+    /// This GETACK is the last command in the stream, so a replica that has received it has every write.
     fn handle(&mut self, _: FailOver, ctx: &mut Context<Self>) {
         self.ask();
         self.watch_failover(ctx);
@@ -266,7 +269,7 @@ impl Handler<MoveKeys> for ReplicationActor {
 
     fn handle(&mut self, MoveKeys(order): MoveKeys, _: &mut Context<Self>) {
         let (idle, shard, ticket) = (self.idle.clone(), self.shard.clone(), order.ticket);
-        // As in Redis, keys travel as the cluster does.
+        // As in Redis, MIGRATE uses TLS if `tls-cluster` is set.
         let handshakes = self
             .node
             .params()
@@ -314,7 +317,7 @@ impl Handler<ChildExited> for ReplicationActor {
                 self.node.replication.remove(id);
             }
             Child::PrimaryLink if exit == Exit::Panicked => {
-                // It may have left the data half copied.
+                // The link may have stopped in the middle of a full resync.
                 self.follow(ctx);
             }
             _ => {}

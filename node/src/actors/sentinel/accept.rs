@@ -22,7 +22,7 @@ use crate::actors::handshake::Handshakes;
 use crate::actors::listener::{prepare, protection};
 use crate::actors::stream::{Stream, TLS_HANDSHAKE};
 
-/// Pause after an accept that failed (out of descriptors): accepting at once would spin.
+/// Delay after a failed accept (out of file descriptors), to avoid a busy loop.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// A TLS client speaks first, so a client that is silent for this long uses plain text.
 const FIRST_BYTE: Duration = Duration::from_secs(2);

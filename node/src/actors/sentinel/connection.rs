@@ -1,5 +1,5 @@
-//! One client of the Sentinel port: reads, has its requests run one by one, writes. It is read no further while it does not read
-//! its replies.
+//! Serves one client of the Sentinel port. Requests run one at a time, and reading pauses while the client does not
+//! read its replies.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
@@ -23,33 +23,33 @@ use tracing::debug;
 use super::mail::{Mail, Slot};
 use crate::actors::stream::Stream;
 
-/// Bytes of replies that wait while a client is still read.
+/// Unsent reply bytes at which reading pauses.
 const UNREAD: usize = 64 * 1024;
-/// Bytes that are read at once, and so many of an unfinished request may wait.
+/// The read size, and the maximum size of an incomplete request.
 const READ: usize = 16 * 1024;
 const UNFINISHED: usize = 1 << 20;
-/// The names of channels are the longest that this port is told.
+/// Request limits. The longest arguments on this port are channel names.
 const BOUNDS: Limits = Limits {
     bulk: 64 * 1024,
     arguments: 1024,
     line: 64 * 1024,
-    // AUTH changes the bounds of the next.
+    // AUTH changes the limits for the next request.
     batch: 1,
     is_unauthenticated: false,
 };
 /// How long a client may take to read the last reply.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// See the module. Dropped = its subscriptions and its place are free.
+/// A Sentinel client. Dropping it unregisters the client and its subscriptions.
 pub(super) struct Connection {
     stream: Stream,
     port: Rc<RefCell<Port>>,
     visitor: PortClient,
     mail: Arc<Mail>,
     parser: Parser,
-    /// Bytes that are not run yet.
+    /// Input that has not been executed yet.
     unread: Vec<u8>,
-    /// Bytes that have not left yet.
+    /// Output that has not been sent yet.
     unsent: Vec<u8>,
 }
 
@@ -69,11 +69,11 @@ impl Connection {
         }
     }
 
-    /// Serves the client until either has enough.
+    /// Serves the client until the connection closes.
     pub(super) async fn serve(mut self) {
         let client = self.visitor.client().clone();
         match self.converse().await {
-            // It may be gone already.
+            // The client may have disconnected already.
             Ok(()) => drop(timeout(FAREWELL, self.part()).await),
             Err(error) => {
                 debug!(client = client.id, %error, "a connection to the Sentinel port has ended")
@@ -81,7 +81,7 @@ impl Connection {
         }
     }
 
-    /// Sends the rest. Who is still sending would lose the last reply if nobody took that.
+    /// Sends the remaining output and drains the input. Closing with unread input could discard the last reply.
     async fn part(&mut self) -> io::Result<()> {
         self.stream.write_all(&self.unsent).await?;
         self.stream.shutdown().await?;
@@ -127,7 +127,7 @@ impl Connection {
         }
     }
 
-    /// False = the connection is over once everything is sent.
+    /// Reads and runs requests. Returns `false` if the connection should close once its output is sent.
     fn read(&mut self) -> io::Result<bool> {
         let start = self.unread.len();
         self.unread.reserve(READ);
@@ -153,7 +153,7 @@ impl Connection {
         Ok(goes_on)
     }
 
-    /// Runs what is complete, as long as the client reads its replies.
+    /// Runs all complete requests. Returns `false` if the connection should close.
     fn run(&mut self) -> bool {
         let (mut batch, mut used, mut goes_on) = (Batch::default(), 0, true);
         while goes_on {
@@ -201,7 +201,7 @@ impl Connection {
         }
     }
 
-    /// What others see of the buffers.
+    /// Publishes the buffer sizes for CLIENT LIST and the output limits.
     fn show(&self) {
         let client = self.visitor.client();
         let show = |size: &std::sync::atomic::AtomicU64, bytes: usize| {
@@ -232,7 +232,7 @@ impl Drop for Connection {
     }
 }
 
-/// Hands out what the port has for others than the one whose request it has run.
+/// Delivers the port's pending messages to their clients.
 pub(super) fn deliver(port: &Rc<RefCell<Port>>) {
     let parcels = port.borrow_mut().take_parcels();
     for parcel in parcels {

@@ -1,4 +1,4 @@
-//! What a connection is to get beside its replies, from whoever publishes or kills.
+//! Delivers pub/sub messages and CLIENT KILL to a Sentinel connection.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -6,7 +6,7 @@ use almandine_engine::clients::{Mailbox, Next, Payload};
 use almandine_engine::journal::Awaited;
 use tokio::sync::Notify;
 
-/// See the module.
+/// The pending messages of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Mail {
     letters: Mutex<PendingOutput>,
@@ -20,7 +20,7 @@ struct PendingOutput {
 }
 
 impl Mail {
-    /// Waits for something, and takes it; none = the connection ends.
+    /// Waits for output and takes it. Returns `None` if the connection was killed.
     pub(super) async fn receive(&self) -> Option<Vec<u8>> {
         loop {
             let PendingOutput { bytes, is_killed } = std::mem::take(&mut *self.letters());
@@ -37,12 +37,12 @@ impl Mail {
     }
 }
 
-/// The end of a connection to the mail of which another one keeps the beginning.
+/// The sending side of an [`Inbox`].
 #[derive(Debug)]
 pub(super) struct Slot(pub(super) std::sync::Arc<Mail>);
 
 impl Mailbox for Slot {
-    /// Nobody waits here for anything but messages, and nothing is written down that they could rest on.
+    /// Sentinel clients never block or write, so there is no next action or barrier to honour.
     fn deliver(&self, bytes: Payload, _: Next, _: Option<Awaited>) {
         self.0.letters().bytes.extend_from_slice(&bytes);
         self.0.arrived.notify_one();
@@ -53,6 +53,6 @@ impl Mailbox for Slot {
         self.0.arrived.notify_one();
     }
 
-    /// All connections of the port are on its thread.
+    /// Sentinel connections never change threads.
     fn relocate(&self, _: usize) {}
 }

@@ -1,8 +1,8 @@
-//! What the `SentinelActor` is told.
+//! Messages that `SentinelActor` accepts.
 
 use actix::Message;
 
-/// The node's view of its group is another one. Sent by `ConfigActor`.
+/// The node's view of its replication group has changed. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct LookAtGroup;

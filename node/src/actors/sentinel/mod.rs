@@ -1,9 +1,13 @@
-//! The port for clients of Redis Sentinel. Started by `NodeActor` on a thread of its own, which runs no commands on keys; owns the
-//! listening sockets and the [`Port`](almandine_engine::sentinel::Port), which its connections borrow. The port is closed, and so are its connections, while the node
-//! hears no majority: clients go on to another node then.
+//! The port for Redis Sentinel clients.
+//!
+//! `NodeActor` starts `SentinelActor` on a dedicated thread if `sentinel-port` is set. It owns the listening sockets
+//! and the [`Port`](almandine_engine::sentinel::Port), which its connections borrow, and accepts `GroupViewChanged`. If
+//! it stops, the process exits.
+//!
+//! While the node cannot reach a quorum, the port and its connections are closed, so that clients try another node.
 //!
 //! ```text
-//!   ConfigActor ── LookAtGroup ──▶ mod.rs ──▶ Port ──▶ events ──▶ mail.rs ──▶ connection.rs ──▶ clients
+//!   ConfigActor ── GroupViewChanged ──▶ mod.rs ──▶ Port ──▶ events ──▶ inbox.rs ──▶ connection.rs ──▶ clients
 //! ```
 
 mod accept;
@@ -30,24 +34,24 @@ use super::exit_guard::ExitGuard;
 use super::handshake::Handshakes;
 use super::listener::{self, close_overdue};
 
-/// How often the port is looked after: clients that are idle, a socket that could not be bound.
+/// The interval for closing idle clients and retrying a failed bind.
 const TICK: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Serves the Sentinel port.
 pub struct SentinelActor {
     data: Arc<Node>,
     ports: Rc<Ports>,
-    /// Who accepts; empty = the port is closed.
+    /// The accept tasks. Empty while the port is closed.
     listeners: Vec<SpawnHandle>,
-    /// It was said in the log that the port cannot be bound.
+    /// Whether a failure to bind has been logged.
     has_warned: bool,
     _exit_guard: ExitGuard,
 }
 
-/// Whether the port can be bound, if the node is to have one: it is bound again when there is something to tell.
+/// Checks at startup that `sentinel-port` can be bound, if it is set. It is bound again once the group is known.
 ///
 /// # Errors
-/// Why it cannot.
+/// Fails if the port cannot be bound.
 pub fn check(params: &Params) -> Result<(), String> {
     match params.sentinel_port {
         0 => Ok(()),
@@ -56,7 +60,7 @@ pub fn check(params: &Params) -> Result<(), String> {
 }
 
 impl SentinelActor {
-    /// The port of `data`, closed until the group is known.
+    /// Creates the actor for `data_node`. The port stays closed until the group is known.
     pub fn new(data: Arc<Node>, handshakes: Handshakes, exit_guard: ExitGuard) -> Self {
         SentinelActor {
             ports: Rc::new(Ports::new(&data, handshakes)),

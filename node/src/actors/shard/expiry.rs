@@ -1,4 +1,4 @@
-//! An expiry cycle that a tick has begun goes on between the requests until it is over.
+//! Continues an expiry cycle between requests, after a tick has started it.
 
 use almandine_engine::process::moment::Moment;
 

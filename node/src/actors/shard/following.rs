@@ -1,5 +1,5 @@
-//! What the link to the primary asks of the shard. All of it is refused once the role has changed: only on the shard's own
-//! thread can nothing come between the question and the deed.
+//! The shard's handlers for replication and role changes. Requests from the link to the primary are rejected after a
+//! role change. The check runs on the shard's thread, so that it is atomic with the operation.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use super::messages::{
 use crate::actors::pubsub::messages::Published;
 
 impl LocalShard {
-    /// Runs `work` unless the role has changed since the link began, when it had changed `changes` times.
+    /// Runs `work` if the node's count of role changes still equals `role_epoch`.
     pub fn if_still<T>(
         &self,
         changes: u64,
@@ -44,7 +44,7 @@ impl ShardActor {
         }
     }
 
-    /// The precondition of replacing the dataset of a cluster or group member.
+    /// Checks that a member's data is in the primary's history or in quarantine before it is replaced.
     pub(super) fn check_preserved(&self, preserved: Option<Preserved>) -> Result<(), FollowError> {
         let offset = self.node.journal.offset();
         match self.node.cluster.is_none() || preserved == Some(Preserved { offset }) {
@@ -212,7 +212,7 @@ impl Handler<EndStartup> for ShardActor {
 impl Handler<PauseWrites> for ShardActor {
     type Result = ();
 
-    /// Nothing runs beside this: what has run is in the stream.
+    /// No command runs concurrently with this handler, so the offset covers every executed write.
     fn handle(&mut self, pause: PauseWrites, ctx: &mut Context<Self>) {
         let is_still = self.shard.with(|shard| {
             shard.begin(Moment::now());

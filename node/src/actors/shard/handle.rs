@@ -1,4 +1,4 @@
-//! How a connection reaches a shard: directly on the shard's own thread, by message from any other.
+//! Handles through which connections reach shards: directly on the shard's thread, and by message from other threads.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -21,12 +21,12 @@ use super::messages::{ExecuteBatches, Forget, RemoteBatch};
 use crate::actors::gate;
 use crate::actors::shard::Shared;
 
-/// See the module.
+/// A connection's route to one shard.
 #[derive(Clone)]
 pub enum ShardHandle {
-    /// The shard lives on this thread.
+    /// The shard runs on this thread.
     Here(LocalShard),
-    /// It lives on another one.
+    /// The shard runs on another thread.
     There(Rc<ShardLink>),
 }
 
@@ -38,23 +38,22 @@ pub(super) struct Local {
     pub(super) shard: RefCell<Shard>,
     pub(super) node: Arc<Node>,
     pub(super) shared: Arc<Shared>,
-    /// Whether the writer of the journal is about to be called.
+    /// Whether a journal flush is scheduled.
     is_calling: Cell<bool>,
     /// Whether the shard was borrowed since its last tick; `used` ends an idle pause.
     pub(super) was_used: Cell<bool>,
     pub(super) used: Notify,
-    /// Whether keys are evicted beside the requests.
+    /// Whether the background eviction task is running.
     pub(super) is_evicting: Cell<bool>,
-    /// Whether an expiry cycle runs beside them.
+    /// Whether the background expiry task is running.
     pub(super) is_expiring: Cell<bool>,
-    /// The other shards, if it is the first.
+    /// The secondary shards. Set only on the first shard.
     pub(super) others: RefCell<Vec<Addr<ShardActor>>>,
-    /// When it gathered the slots last.
+    /// When the slots were last reclaimed.
     pub(super) gathered: Cell<Instant>,
 }
 
-/// A shard of another thread. What the connections of this thread post during a turn of the event loop leaves as one
-/// message at its end.
+/// A link to a shard on another thread. The batches posted during one event loop iteration are sent as one message.
 pub struct ShardLink {
     shard: Addr<ShardActor>,
     posted: RefCell<Vec<RemoteBatch>>,
@@ -62,7 +61,7 @@ pub struct ShardLink {
     spare: RefCell<Vec<Parts>>,
 }
 
-/// What the output of a batch waits for.
+/// The writes that must be confirmed before a batch's output is sent.
 #[derive(Clone, Copy)]
 struct Awaits {
     /// The batch's own writes.
@@ -71,26 +70,26 @@ struct Awaits {
     observed: Option<Awaited>,
 }
 
-/// Reusable buffers of a message.
+/// Empty buffers for a [`RemoteBatch`], reused between batches.
 #[derive(Debug, Default)]
 pub struct Parts {
-    /// For the requests' bytes; empty.
+    /// Holds the raw requests.
     pub buffer: Vec<u8>,
-    /// For the requests; empty.
+    /// Holds the parsed requests.
     pub batch: Batch,
-    /// For the replies; empty.
+    /// Holds the replies.
     pub out: Vec<u8>,
 }
 
-/// How long effects are gathered before the writer is called, and after how many turns of the event loop without any it is
-/// called at once. Two: with io_uring one may pass between the moment that a request is there and the turn of its connection.
+/// Writes are batched for at most this long, or until this many event loop iterations add none. It takes two, because
+/// with io_uring one iteration may pass between a request's arrival and its execution.
 const GATHER: Duration = Duration::from_micros(200);
 const QUIET_TURNS: u32 = 2;
 /// Spare buffers kept per thread, and the size beyond which one is not kept.
 const SPARES: usize = 256;
 const SPARE_BYTES: usize = 1 << 18;
 
-/// How the connections of a thread reach the shards of the node, by number.
+/// One thread's handles to all shards, by index.
 #[derive(Clone)]
 pub struct Shards {
     first: ShardHandle,
@@ -98,7 +97,8 @@ pub struct Shards {
 }
 
 impl Shards {
-    /// From this thread, where one of them may live. The first one learns of the others on its own thread.
+    /// Creates the handles for the current thread. On the first shard's thread, this also registers the secondary
+    /// shards with it.
     pub fn from_here(shards: Vec<Addr<ShardActor>>) -> Self {
         let local = LOCAL.with(|local| local.borrow().clone());
         if let Some((0, first)) = &local {
@@ -116,14 +116,14 @@ impl Shards {
         }
     }
 
-    /// The shard of this number.
+    /// Returns the shard at `index`.
     #[inline]
     pub fn get(&self, number: usize) -> &ShardHandle {
         let other = number.checked_sub(1).and_then(|n| self.others.get(n));
         other.unwrap_or(&self.first)
     }
 
-    /// The number of the shard that is to run request `i`, as far as is known here.
+    /// Returns the index of the shard for request `i`, according to this thread's possibly stale view.
     #[inline]
     pub fn number(
         &self,
@@ -138,7 +138,7 @@ impl Shards {
         }
     }
 
-    /// The connection is over.
+    /// Removes the state of a closed connection.
     pub fn forget(&self, client: u64) {
         match &self.first {
             ShardHandle::Here(shard) => shard.forget(client),
@@ -159,12 +159,12 @@ fn find(node: &Node, requests: Requests<'_>, i: usize, session: &Session) -> usi
 }
 
 thread_local! {
-    /// The shard of this thread, and its number.
+    /// This thread's shard and its index.
     static LOCAL: RefCell<Option<(usize, LocalShard)>> = const { RefCell::new(None) };
 }
 
-/// Connections of this thread have received `bytes`, no more than [`Db::TOGETHER`](almandine_storage::Db::TOGETHER) of them at
-/// once; see [`Shard::prefetch_first_keys`].
+/// Prefetches the first keys in the input of at most [`Db::TOGETHER`](almandine_storage::Db::TOGETHER) connections. See
+/// [`Shard::prefetch_first_keys`].
 pub fn prefetch_first_keys<'b>(bytes: impl Iterator<Item = &'b [u8]>) {
     LOCAL.with_borrow(|local| {
         if let Some((_, local)) = local {
@@ -174,17 +174,17 @@ pub fn prefetch_first_keys<'b>(bytes: impl Iterator<Item = &'b [u8]>) {
 }
 
 impl LocalShard {
-    /// Says that it is the shard `number`, and lives on this thread.
+    /// Registers this as shard `index`, on the current thread.
     pub fn settle(self, number: usize) {
         LOCAL.with(|local| *local.borrow_mut() = Some((number, self)));
     }
 
-    /// The shard that lives on the calling thread.
+    /// Returns the current thread's shard, if any.
     pub fn of_this_thread() -> Option<Self> {
         LOCAL.with_borrow(|local| local.as_ref().map(|(_, shard)| shard.clone()))
     }
 
-    /// Shares `shard` with its thread.
+    /// Wraps `shard` for shared use on the current thread.
     pub fn new(node: Arc<Node>, shared: Arc<Shared>, shard: Shard) -> Self {
         LocalShard(Rc::new(Local {
             shard: RefCell::new(shard),
@@ -200,9 +200,11 @@ impl LocalShard {
         }))
     }
 
-    /// Runs a batch, and sends what it has for other connections. Returns with the progress what the replies must wait for, if
-    /// the batch has changed anything or has seen what is not confirmed yet, and when it began. It goes no further than to a
-    /// request for another shard; the first shard gathers the slots if that is the next one, for nobody knows better whose it is.
+    /// Runs a batch and delivers its messages to other connections. Returns the progress, the barrier for the replies
+    /// if the batch wrote or read unconfirmed data, and the start time.
+    ///
+    /// Stops at a request that belongs to another shard. If that is the very first request, the first shard reclaims
+    /// all slots and runs it, because there is no better shard to route it to.
     pub fn run(
         &self,
         requests: Requests<'_>,
@@ -219,7 +221,7 @@ impl LocalShard {
         outcome
     }
 
-    /// As [`LocalShard::run`], of what the shard may run with the slots that it has.
+    /// Like [`LocalShard::run`], but only with the slots that the shard currently owns.
     fn run_share(
         &self,
         requests: Requests<'_>,
@@ -241,19 +243,19 @@ impl LocalShard {
         (progress, written.or(observed), now)
     }
 
-    /// The connection is over.
+    /// Removes the state of a closed connection.
     pub fn forget(&self, client: u64) {
         self.with_share(|shard| shard.forget(client));
     }
 
-    /// Lends the shard with all slots of the node, if it is the first one; see [`LocalShard::with_share`].
+    /// Like [`LocalShard::with_owned_slots`], but the first shard reclaims all slots beforehand.
     pub fn with<T>(&self, work: impl FnOnce(&mut Shard) -> T) -> (T, Option<Awaited>) {
         self.gather();
         self.with_share(work)
     }
 
-    /// Lends the shard with the slots that it has; a panic meanwhile is the end of the node, for the data may be half
-    /// changed. What the work has changed goes to the journal; returns what to wait for until it is safe, if there was anything.
+    /// Runs `work` on the shard with its current slots and journals the changes. Also returns their barrier, if any. A
+    /// panic exits the process, because the data may be inconsistent.
     pub fn with_share<T>(&self, work: impl FnOnce(&mut Shard) -> T) -> (T, Option<Awaited>) {
         let (outcome, awaits) = self.lend(work);
         (outcome, awaits.written)
@@ -295,8 +297,8 @@ impl LocalShard {
         (outcome, awaits)
     }
 
-    /// Has the journal written and sent when the connections that are ready have had their turn. If that wakes another thread or a
-    /// replica, connections that become ready meanwhile go first too: the larger the group, the less it costs.
+    /// Schedules a journal flush for after the ready connections have run. If the flush would wake another thread or a
+    /// replica, it also waits for connections that become ready meanwhile, because larger batches are cheaper.
     fn call_writer(&self) {
         if !self.0.is_calling.replace(true) {
             actix_rt::spawn(self.0.clone().flush_journal());
@@ -336,7 +338,7 @@ impl Local {
             .is_some_and(|write| write())
     }
 
-    /// Until nothing more comes, or for [`GATHER`].
+    /// Yields until no more writes arrive, for at most [`BATCH_WINDOW`].
     async fn gather(&self) {
         let (began, mut quiet) = (Instant::now(), 0);
         let mut offset = self.node.journal.offset();
@@ -352,7 +354,7 @@ impl Local {
     }
 }
 
-/// Ends the process when it is dropped by a panic.
+/// Exits the process if it is dropped during a panic. Must be forgotten on the normal path.
 pub(super) struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {
@@ -363,7 +365,6 @@ impl Drop for AbortOnPanic {
 }
 
 impl ShardLink {
-    /// A way to `shard`.
     pub fn new(shard: Addr<ShardActor>) -> Rc<Self> {
         Rc::new(ShardLink {
             shard,
@@ -373,12 +374,12 @@ impl ShardLink {
         })
     }
 
-    /// Empty buffers.
+    /// Takes empty buffers from the pool.
     pub fn parts(&self) -> Parts {
         self.spare.borrow_mut().pop().unwrap_or_default()
     }
 
-    /// Buffers that are free again.
+    /// Returns buffers to the pool.
     pub fn give_back(&self, mut buffer: Vec<u8>, mut batch: Batch, mut out: Vec<u8>) {
         let mut spare = self.spare.borrow_mut();
         if spare.len() < SPARES && buffer.capacity() + out.capacity() < SPARE_BYTES {
@@ -389,7 +390,7 @@ impl ShardLink {
         }
     }
 
-    /// Posts a batch; it leaves when the connections that are ready have had their turn.
+    /// Queues a batch, which is sent after the ready connections have run.
     pub fn post(self: &Rc<Self>, batch: RemoteBatch) {
         self.posted.borrow_mut().push(batch);
         if !self.is_flushing.replace(true) {
@@ -402,7 +403,7 @@ impl ShardLink {
     }
 }
 
-/// Hands parcels to their connections, which keep them back until the journal is safe as `awaits` says.
+/// Passes deliveries to their connections, which hold them until `barriers` are confirmed.
 fn send(parcels: Vec<Parcel>, awaits: Awaits) {
     for Parcel {
         client,

@@ -1,4 +1,4 @@
-//! What a `ShardActor` is told.
+//! Messages to and from `ShardActor`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,77 +21,74 @@ use almandine_engine::shard::{Progress, loading};
 use almandine_protocol::Batch;
 use almandine_storage::KeyTransfer;
 
-/// The requests of several connections of one worker, gathered over a turn of its event loop.
+/// The batches that one worker's connections have posted during an event loop iteration.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ExecuteBatches(pub Vec<RemoteBatch>);
 
-/// One read of one connection of another thread.
+/// The requests from one read of a connection on another thread.
 #[derive(Debug)]
 pub struct RemoteBatch {
-    /// The bytes.
+    /// The raw requests.
     pub buffer: Vec<u8>,
-    /// Where the requests stand in them.
+    /// The positions of the requests in `buffer`.
     pub batch: Batch,
-    /// The number of the first one to run.
+    /// The index of the first request to run.
     pub first: usize,
-    /// The connection's state, lent until the answer.
+    /// The connection's session, returned with the reply.
     pub session: Box<Session>,
-    /// Room for the replies.
+    /// The buffer for the replies.
     pub out: Vec<u8>,
-    /// Where the answer goes.
     pub answer_to: Recipient<Answered>,
 }
 
-/// The answer to a [`RemoteBatch`]: everything lent comes back.
+/// The result of a [`RemoteBatch`], which also returns its buffers and session.
 #[derive(Debug)]
 pub struct BatchDone {
-    /// The bytes of the requests.
+    /// The raw requests.
     pub buffer: Vec<u8>,
-    /// The requests.
+    /// The positions of the requests in `buffer`.
     pub batch: Batch,
-    /// As it was sent.
+    /// The index at which execution started.
     pub first: usize,
-    /// The connection's state.
     pub session: Box<Session>,
-    /// The replies.
+    /// The encoded replies.
     pub out: Vec<u8>,
-    /// How far the batch came.
+    /// Where and why execution stopped.
     pub progress: Progress,
-    /// What the replies wait for.
+    /// The journal position that must be confirmed before the replies are sent.
     pub awaits: Option<Awaited>,
 }
 
-/// Run the requests for keys of these slots from now on. Sent by the first shard to the others when it spreads the slots.
+/// Assigns slots to a secondary shard. Sent by the first shard when it distributes the slots.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct AssignSlots {
-    /// The slots.
     pub slots: Range<u16>,
-    /// Their keys.
+    /// The keys in those slots.
     pub portion: KeyTransfer,
 }
 
-/// Give all keys back, and run nothing more. Sent by the first shard to the others when it gathers the slots; it does
-/// nothing before all have done so.
+/// Takes all slots and keys back from a secondary shard. Sent by the first shard, which blocks until all have replied.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ReturnSlots {
-    /// Where the keys go; a shard that had none says so.
+    /// Receives the keys, or `None` if the shard had no slots.
     pub to: Sender<Option<KeyTransfer>>,
 }
 
-/// A connection is over: it watches, waits for and listens to nothing any more. Sent by its `ConnectionActor`.
+/// Removes a closed connection's watches, blocked commands and subscriptions. Sent by its `ConnectionActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Forget(pub u64);
 
-/// Load what is on the disk. Sent by `NodeActor` at startup, by the link to the primary after a [`Rewind`], and by the shard to itself until it is done.
+/// Loads the data from disk. Sent by `NodeActor` at startup, by `PrimaryLinkActor` after a [`Rewind`], and by the shard
+/// to itself until it is done.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Load;
 
-/// The files are open for what comes: run requests from now on. Sent by `NodeActor`.
+/// Starts serving requests, now that persistence is ready. Sent by `NodeActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Serve {
@@ -104,7 +101,7 @@ pub struct Serve {
 #[rtype(result = "()")]
 pub struct AcceptData;
 
-/// Asks whether the node has a key or a function. Sent by the link to the primary.
+/// Queries whether the node has any keys or functions. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "bool")]
 pub struct HasData;
@@ -116,165 +113,154 @@ pub struct Preserved {
     pub offset: u64,
 }
 
-/// The node has the role that it starts with: requests that have waited for it run. Sent by `ConfigActor`, once.
+/// Releases the requests that were waiting for the node's initial role. Sent once by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct EndStartup;
 
-/// Tell what only this thread knows. Sent by `HttpActor`, at most once a second.
+/// Requests the shard's metrics. Sent by `HttpActor`, at most once a second.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "Arc<ShardReport>")]
 pub struct Report(pub Detail);
 
-/// Answered when everything that was sent before has been run. Sent by `NodeActor`.
+/// Replies once all earlier messages have been handled. Sent by `NodeActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Settle;
 
-/// What a client waits for has happened elsewhere: this is the answer. Sent by `PersistenceActor` and `NodeActor`.
+/// Replies to a client that is blocked on another actor's operation. Sent by `PersistenceActor` and `NodeActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct AnswerWaiter {
-    /// The client.
     pub client: u64,
     /// A simple string or an error.
     pub answer: &'static [u8],
 }
 
-/// What the client has removed by FLUSHALL SYNC is free. Sent by the thread of [`Lazyfree`](almandine_engine::node::lazyfree::Lazyfree).
+/// The memory of a client's FLUSHALL SYNC has been freed. Sent by the
+/// [`Lazyfree`](almandine_engine::node::lazyfree::Lazyfree) thread.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Flushed {
-    /// Its number.
     pub client: u64,
 }
 
-/// Read the append-only file again in place of all keys; this client waits for it. Sent by `PersistenceActor` when it has
-/// written what it knew of.
+/// Reloads the dataset from the AOF for a client's DEBUG LOADAOF. Sent by `PersistenceActor` after it has written the
+/// pending journal.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct ReloadLog {
-    /// Its number.
     pub client: u64,
 }
 
-/// Take a snapshot of all keys as they are now. Sent by whoever wants one; snapshots are taken one after the other, and each
-/// begins when the one before has ended. `to` is told [`SnapshotPiece::Begun`] then.
+/// Requests a point-in-time snapshot. Snapshots run one at a time; `to` receives [`SnapshotPiece::Started`] when this
+/// one starts.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct TakeSnapshot {
-    /// Comes back with every part; the sender sees to it that no two are equal, see [`Node::next_snapshot`](almandine_engine::node::Node::next_snapshot).
+    /// A unique ID from [`Node::next_snapshot`](almandine_engine::node::Node::next_snapshot), included in every part.
     pub id: u64,
-    /// What it is for.
     pub purpose: Purpose,
-    /// Who gets it. If nobody is there any more the snapshot ends.
+    /// The receiver. The snapshot is discarded if it stops.
     pub to: Recipient<SnapshotPart>,
 }
 
-/// A part of a snapshot. Sent by `ShardActor`, in order; the receiver answers bytes with [`SnapshotTaken`].
+/// A part of a snapshot. Sent in order by `ShardActor`; the receiver acknowledges bytes with [`SnapshotAck`].
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct SnapshotPart {
-    /// Of which snapshot.
     pub id: u64,
-    /// The part.
     pub piece: SnapshotPiece,
 }
 
-/// See [`SnapshotPart`].
+/// The content of a [`SnapshotPart`].
 #[derive(Debug)]
 pub enum SnapshotPiece {
-    /// The moment has come that the snapshot shows.
+    /// The snapshot has started and reflects the dataset at this moment.
     Begun {
-        /// The offset of the journal at that moment: the effects after it are not in the snapshot, and begin with their
-        /// database.
+        /// The journal offset of the snapshot. Later writes are not included, and start with a SELECT.
         offset: u64,
-        /// How many keys there are.
+        /// The number of keys.
         keys: u64,
-        /// How many keys were changed since the start.
+        /// The number of keyspace changes since the node started.
         changes: u64,
     },
-    /// Bytes of the file.
+    /// The next bytes of the file.
     Bytes(Vec<u8>),
     /// Writers will wait unless the receiver takes its bytes now. Sent only for replicas.
     Urgent,
-    /// The file is whole.
+    /// The snapshot is complete.
     Ended,
-    /// There will be none: the keys are not loaded yet.
+    /// No snapshot can be taken because the dataset is not loaded.
     Refused,
 }
 
-/// So many bytes of a snapshot have left their receiver: more may come. Sent by the receiver.
+/// The receiver of a snapshot has consumed `bytes`, so the shard may send more.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct SnapshotTaken {
-    /// Of which snapshot.
     pub id: u64,
-    /// Bytes.
     pub bytes: usize,
 }
 
-/// Nobody wants this snapshot any more: no part of it comes after those that are under way. Sent by the receiver.
+/// Cancels a snapshot. Parts already in flight still arrive. Sent by the receiver.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct AbortSnapshot {
-    /// Which.
     pub id: u64,
 }
 
-/// Go on with the snapshot. Sent by the shard to itself, after others have had their turn.
+/// Runs the next slice of the snapshot. Sent by the shard to itself after yielding.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Walk;
 
-/// A migration is over. Sent by `ReplicationActor`.
+/// A migration has finished. Sent by `ReplicationActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Migrated {
-    /// Which.
     pub ticket: u64,
-    /// What has come of it.
     pub moved: Moved,
 }
 
-/// Why the shard does not do what a link to a primary wants.
+/// The reason that the shard rejects a request from the link to the primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FollowError {
-    /// The node has another role by now.
+    /// The node's role has changed since the link was created.
     Outdated,
-    /// A request was refused.
+    /// A replicated command could not be applied.
     Refused(Obstacle),
     /// The node has data that has not been compared with the primary's history.
     Unpreserved,
 }
 
-/// The primary goes on where the journal stands, perhaps under another id. Sent by the link to the primary.
+/// Starts a partial resync at the journal's offset. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), FollowError>")]
 pub struct ContinueStream {
-    /// How often the role had changed when the link began.
+    /// The node's count of role changes when the link was created.
     pub changes: u64,
-    /// The id.
+    /// The primary's replication ID, which may be new.
     pub id: Option<Id>,
     /// The primary's history, if it is a member.
     pub history: Option<History>,
 }
 
-/// Take the stream back to `offset`. Sent by the link to the primary while persistence is suspended.
+/// Rewinds the stream to `offset`. Sent by `PrimaryLinkActor` while persistence is suspended.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), FollowError>")]
 pub struct Rewind {
-    /// How often the role had changed when the link began.
+    /// The node's count of role changes when the link was created.
     pub changes: u64,
     /// Proof that the rest of the stream is in quarantine.
     pub preserved: Preserved,
     /// The last offset that the primary shares.
     pub offset: u64,
-    /// What the stream holds after it.
+    /// The contents of the stream after `offset`.
     pub undone: Undone,
 }
 
-/// What a [`Rewind`] takes back.
+/// The contents of the suffix that a [`Rewind`] removes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Undone {
     /// Only heartbeats: the keys stay.
@@ -283,76 +269,73 @@ pub enum Undone {
     Writes,
 }
 
-/// Remove everything, a copy is about to be loaded. Answered by whether that was done. Sent by the link to the primary, which
-/// sends [`Adopt`] or [`CancelCopy`] next.
+/// Discards the dataset before a snapshot is loaded, and replies whether it did. Sent by `PrimaryLinkActor`, which
+/// follows with [`InstallDataset`] or [`CancelFullSync`].
 #[derive(Debug, Message)]
 #[rtype(result = "Result<bool, FollowError>")]
 pub struct MakeRoom {
-    /// How often the role had changed when the link began.
+    /// The node's count of role changes when the link was created.
     pub changes: u64,
     /// Required in a cluster or group.
     pub preserved: Option<Preserved>,
-    /// Whether data may go.
     pub room: Room,
 }
 
-/// See [`MakeRoom::room`].
+/// The condition for [`DiscardDataset`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Room {
-    /// They may.
+    /// Discard any existing keys.
     Always,
-    /// Nothing is done if there are any.
+    /// Proceed only if there are no keys.
     IfEmpty,
 }
 
-/// Here is the copy. Sent by the link to the primary.
+/// Replaces the dataset with the primary's snapshot. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), FollowError>")]
 pub struct Adopt {
-    /// How often the role had changed when the link began.
+    /// The node's count of role changes when the link was created.
     pub changes: u64,
     /// Required in a cluster or group.
     pub preserved: Option<Preserved>,
-    /// All data.
     pub copy: Box<Copy>,
 }
 
-/// There will be no copy. Sent by the link to the primary.
+/// The full resync has failed after the dataset was discarded. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), FollowError>")]
 pub struct CancelCopy {
-    /// How often the role had changed when the link began.
+    /// The node's count of role changes when the link was created.
     pub changes: u64,
 }
 
-/// A failover waits: see whether its time has come. Sent by `ReplicationActor`, again and again.
+/// Checks whether a pending FAILOVER can proceed. Sent periodically by `ReplicationActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct AdvanceFailover;
 
-/// The replica that was asked to lead has answered. Sent by the link to it.
+/// The target of a FAILOVER has replied. Sent by `PrimaryLinkActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), FollowError>")]
 pub struct EndFailover {
-    /// How often the role had changed when the link began.
+    /// The node's count of role changes when the link was created.
     pub changes: u64,
-    /// Whether it does.
+    /// Whether the target is now the primary.
     pub leads: bool,
 }
 
-/// Replicas have acknowledged something for which clients may wait. Sent by their links.
+/// A replica has acknowledged an offset that clients may be waiting for. Sent by `ReplicaLinkActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Acknowledged;
 
-/// What a command wanted of the cluster is done, or refused. Sent by `ConfigActor`, once for each
+/// The result of a cluster change. Sent by `ConfigActor`, once for each
 /// [`ChangeCluster`](crate::actors::config::messages::ChangeCluster).
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct Decided {
-    /// Of which request.
     pub ticket: u64,
-    /// What came of it; of several orders the last.
+    /// The result of the request's last proposal.
     pub outcome: Result<Applied, Refusal>,
 }
 
@@ -361,50 +344,49 @@ pub struct Decided {
 #[rtype(result = "()")]
 pub struct ChangeRole(pub RoleMessage);
 
-/// Begin no write until then. Sent by `FailureDetectorActor` through `ConfigActor`; answered to `tell` when none is under way
-/// any more.
+/// Pauses writes until `until_ms`. Sent by `FailureDetectorActor` through `ConfigActor`; `reply_to` is notified once no
+/// write is in progress.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
 pub struct PauseWrites {
-    /// Comes back with the answer.
+    /// Identifies the pause in the reply.
     pub round: Beat,
     /// Unix time in milliseconds.
     pub until_ms: i64,
-    /// Who waits for it.
     pub tell: Recipient<WritesPaused>,
 }
 
-/// Writes go on. Sent by `FailureDetectorActor` through `ConfigActor`.
+/// Ends a [`PauseWrites`]. Sent by `FailureDetectorActor` through `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct ResumeWrites;
 
-/// Clients are to learn of a change of roles. Sent by `ConfigActor`.
+/// Notifies clients of a role change. Sent by `ConfigActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct NotifyClients(pub RoleNotice);
 
-/// Let the append-only file go on in a new increment. Sent by `PersistenceActor`, whom the journal tells when it has come there.
+/// Marks the point in the journal at which the AOF rotates to a new incremental file. Sent by `PersistenceActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct CutLog;
 
-/// A batch that ran on another thread is back. Sent to the `ConnectionActor`.
+/// Returns a batch that ran on another thread to its `ConnectionActor`.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Answered(pub BatchDone);
 
-/// No write is under way any more: the stream ends here for now. Sent to whoever asked for the pause.
+/// The reply to [`PauseWrites`]: no write is in progress.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct WritesPaused {
-    /// As in [`PauseWrites`].
+    /// The `round` of the request.
     pub round: Beat,
-    /// See above.
+    /// The journal offset at which writes are paused.
     pub offset: u64,
 }
 
-/// The keyspace holds what was on the disk. Sent to the `NodeActor`. Answered by `Serve` once the files are open.
+/// The data has been loaded from disk. Sent to `NodeActor`, which replies with [`Serve`] once persistence is ready.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Recovered(pub loading::Recovered);

@@ -1,6 +1,10 @@
-//! A shard of the node. Started by `NodeActor`, number k on worker k; owns the [`Shard`], which connections of the same thread
-//! borrow and connections of other threads reach by message; keeps house by timer. The others have slots only while the first
-//! one spreads them (sharing.rs).
+//! The actor that owns a keyspace shard.
+//!
+//! `NodeActor` starts `ShardActor` k on worker k. It owns a [`Shard`], which connections on the same thread borrow and
+//! other connections reach by message, and runs its periodic maintenance. It accepts the messages in `messages.rs`,
+//! `Evict` and `Published`. If it stops or panics, the process exits.
+//!
+//! The secondary shards own slots only while the first shard has distributed them (`slots.rs`).
 
 mod expiry;
 mod following;
@@ -35,45 +39,45 @@ use self::messages::{
 use self::snapshots::Snapshots;
 use super::exit_guard::ExitGuard;
 
-/// How often the shard looks after expiry and blocked clients.
+/// The interval of maintenance, such as expiry and the timeouts of blocked clients.
 const TICK: Duration = Duration::from_millis(10);
 /// The interval while there are no requests, TTLs or blocked clients.
 const IDLE_TICK: Duration = Duration::from_millis(100);
-/// How long the shard reads files before others get their turn.
+/// How long loading runs before it yields.
 const LOAD_SLICE: Duration = Duration::from_millis(20);
-/// Mailbox; bounds `send` only.
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 4096;
 
-/// What the shards of a node have in common, for any thread.
+/// State shared by all shards and accessible from any thread.
 #[derive(Default)]
 pub struct Shared {
-    /// Memory for requests that are too long for what is free.
+    /// Reserves memory under `maxmemory` for large requests.
     pub room: room::Room,
-    /// Appends what the journal holds to the file on the calling thread; false = the disk thread must be called.
+    /// Appends the pending journal to the AOF on the calling thread. Returns `false` if the disk thread must do it.
     pub write_directly: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// Set when clients are served for the first time.
     pub is_served: OnceLock<()>,
 }
 
-/// See the module.
+/// Runs one shard.
 pub struct ShardActor {
     node: Arc<Node>,
     shard: LocalShard,
-    /// While it reads.
+    /// Set while data is being loaded.
     loader: Option<Loader>,
     snapshots: Snapshots,
-    /// While it reloads its files after a rewind.
+    /// Set while the AOF is reloaded after a rewind.
     rewinding: Option<rewind::Rewinding>,
     ticked: Tick,
     /// 0 for the first shard.
     number: usize,
-    /// Whom it tells what was found.
+    /// Notified when loading completes.
     root: Recipient<Recovered>,
     _exit_guard: ExitGuard,
 }
 
 impl ShardActor {
-    /// An empty keyspace.
+    /// Creates the first shard, with an empty keyspace.
     pub fn new(
         node: Arc<Node>,
         shared: Arc<Shared>,
@@ -83,7 +87,7 @@ impl ShardActor {
         exit_guard: ExitGuard,
     ) -> Self {
         let mut shard = Shard::new(node.clone(), Rc::default(), seed);
-        // Until the tree stands: a command may give orders to any part of it.
+        // Clients wait until all actors are running, because a command may send an effect to any of them.
         shard.make_clients_wait();
         node.saving.set_loading(loading::has_files(&node.params()));
         ShardActor {
@@ -99,7 +103,7 @@ impl ShardActor {
         }
     }
 
-    /// A shard beside the first, which runs what concerns the slots that it is given.
+    /// Creates a secondary shard, which runs requests for the slots that it is assigned.
     pub fn beside_the_first(
         number: usize,
         node: Arc<Node>,
@@ -122,7 +126,7 @@ impl ShardActor {
         }
     }
 
-    /// For the connections of this thread.
+    /// Returns a handle for the connections on this thread.
     pub fn local(&self) -> LocalShard {
         self.shard.clone()
     }
@@ -199,7 +203,7 @@ impl Handler<ExecuteBatches> for ShardActor {
                 buffer: whole.as_ref().map_or(&buffer, |whole| &whole.block),
                 batch: &batch,
             };
-            // One turn only: where the replies are many, the connection looks first whether the client reads them.
+            // Run only once: after a large amount of output, the connection first checks its output limit.
             let (progress, awaits, _) = self.shard.run(requests, first, &mut session, &mut out);
             answer_to.do_send(Answered(BatchDone {
                 buffer,
@@ -241,7 +245,7 @@ impl Handler<Load> for ShardActor {
                 loader.report_progress(&self.node.saving);
                 self.loader = Some(loader);
                 let me = ctx.address();
-                // Those who ask meanwhile are told to wait.
+                // Yield, so that clients get LOADING errors in the meantime.
                 actix_rt::spawn(async move {
                     tokio::task::yield_now().await;
                     me.do_send(Load);
@@ -277,7 +281,7 @@ impl Handler<Serve> for ShardActor {
             shard.serve_clients();
             shard.change_count()
         });
-        // What was read is not to be saved again.
+        // Loaded keys do not count as unsaved changes.
         self.node.saving.lock().saved_changes = changes;
         self.node.saving.set_changes(changes);
         self.node.saving.set_loading(false);
@@ -340,7 +344,7 @@ impl Handler<Decided> for ShardActor {
 impl Handler<Report> for ShardActor {
     type Result = Arc<ShardReport>;
 
-    /// The slots stay where they are: whoever watches a node must not slow it down.
+    /// Does not reclaim distributed slots, because monitoring must not slow the node down.
     fn handle(&mut self, Report(detail): Report, _: &mut Context<Self>) -> Arc<ShardReport> {
         let (report, _) = self.shard.with_share(|shard| {
             shard.begin(Moment::now());
@@ -353,7 +357,7 @@ impl Handler<Report> for ShardActor {
 impl Handler<Settle> for ShardActor {
     type Result = ();
 
-    /// Nothing is run by another shard any more either, when its slots are here.
+    /// Reclaiming the slots ensures that no other shard is still running a command.
     fn handle(&mut self, _: Settle, _: &mut Context<Self>) {
         self.shard.gather();
     }

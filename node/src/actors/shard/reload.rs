@@ -1,4 +1,4 @@
-//! DEBUG LOADAOF: the append-only file is read again, while the keyspace stands still.
+//! DEBUG LOADAOF: reloads the AOF while the shard is blocked.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -10,15 +10,16 @@ use tracing::{error, info};
 use super::ShardActor;
 use super::messages::ReloadLog;
 
-/// How long the writer may take for what others have written since it was asked.
+/// How long to wait for the AOF to receive the writes made since the request.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two looks at how far it is.
+/// The interval between checks of the written offset.
 const LOOK: Duration = Duration::from_millis(1);
 
 const FAILED: &[u8] = b"-ERR Error trying to load the AOF files, check server logs.\r\n";
 
 impl ShardActor {
-    /// Waits on the shard's own thread, so that nobody appends more.
+    /// Blocks the shard's thread, so that nothing more is appended, until the AOF has caught up. Returns `false` on
+    /// timeout or without an AOF.
     fn wait_for_writer(&self) -> bool {
         self.node.call_writer();
         let began = Instant::now();

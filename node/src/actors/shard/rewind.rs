@@ -41,7 +41,7 @@ impl Handler<Rewind> for ShardActor {
 }
 
 impl ShardActor {
-    /// The files are loaded, up to the offset `loaded`.
+    /// Completes a rewind after the AOF has been loaded up to the offset `loaded`.
     pub(super) fn end_rewind(&self, rewinding: Rewinding, loaded: u64) {
         let offset = self.node.journal.offset();
         if loaded != offset {

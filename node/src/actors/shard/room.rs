@@ -1,8 +1,8 @@
-//! Memory below `maxmemory` for those who wait for it, made beside the requests.
+//! Background eviction, and memory reservations for large requests under `maxmemory`.
 //!
 //! ```text
-//!   ConnectionActor ── a long argument is on its way ──▶ Room ──▶ evicted slice by slice ──▶ Promise: it is read on
-//!   Shard ── there is an excess ──────────────────────────┘
+//!   ConnectionActor ── needs memory for a large argument ──▶ Reservations ──▶ evict in slices ──▶ Reservation: reading resumes
+//!   Shard ── memory exceeds the limit ───────────────────────────┘
 //! ```
 
 use std::collections::VecDeque;
@@ -20,38 +20,38 @@ use tokio::sync::oneshot;
 use super::ShardActor;
 use super::handle::LocalShard;
 
-/// How long keys are evicted before requests get their turn, at least and at most.
+/// The minimum and maximum duration of an eviction slice.
 const SLICE: (Duration, Duration) = (Duration::from_micros(500), Duration::from_millis(10));
-/// Between these, so many times as long as the requests before have taken: the limit holds soon, however busy the thread is.
+/// A slice lasts this many times as long as the requests before it, so that eviction keeps up on a busy thread.
 const SHARE: u32 = 4;
-/// How soon it is looked again whether memory has become free that was about to.
+/// The retry delay while memory is about to be freed.
 const SOON: Duration = Duration::from_millis(1);
 
-/// See the module.
+/// The queue of connections that are waiting for memory.
 #[derive(Debug, Default)]
 pub struct Room {
     waiting: Mutex<VecDeque<Waiting>>,
-    /// Bytes that were promised and are not allocated yet.
+    /// Bytes that are reserved but not yet allocated.
     promised: Arc<AtomicUsize>,
-    /// The first shard; set once the tree stands.
+    /// The first shard. Set once startup is complete.
     pub evictor: OnceLock<Recipient<Evict>>,
 }
 
-/// A connection that waits.
+/// A connection's request for memory.
 #[derive(Debug)]
 struct Waiting {
     bytes: usize,
     tell: oneshot::Sender<Reservation>,
 }
 
-/// Nobody else gets these bytes as long as this is held.
+/// Keeps its bytes from being reserved again until it is dropped.
 #[derive(Debug)]
 pub struct Reservation {
     bytes: usize,
     promised: Arc<AtomicUsize>,
 }
 
-/// Memory is above its limit, or somebody waits for some. Sent by the shard itself and by connections.
+/// Starts eviction because memory exceeds the limit or a connection needs some. Sent by shards and connections.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Evict;
@@ -63,7 +63,7 @@ impl Drop for Reservation {
 }
 
 impl Room {
-    /// Whether so many bytes are too many for now, but not for ever.
+    /// Returns whether `bytes` do not fit under `maxmemory` now, but could after eviction.
     pub fn lacks(&self, bytes: usize, params: &Params) -> bool {
         let limit = params.maxmemory as usize;
         limit > 0
@@ -72,7 +72,7 @@ impl Room {
             && memory::used() + bytes + self.promised.load(Ordering::Relaxed) > limit
     }
 
-    /// Waits for so many bytes. Without an answer there is no use in waiting: nothing may be evicted.
+    /// Requests a reservation. The channel closes without one if nothing can be evicted.
     pub fn request(&self, bytes: usize) -> oneshot::Receiver<Reservation> {
         let (tell, told) = oneshot::channel();
         self.waiting().push_back(Waiting { bytes, tell });
@@ -80,7 +80,7 @@ impl Room {
         told
     }
 
-    /// Has memory made that is needed.
+    /// Starts eviction, or fails all requests if there is no evictor yet.
     pub fn call_evictor(&self) {
         match self.evictor.get() {
             Some(evictor) => evictor.do_send(Evict),
@@ -88,7 +88,7 @@ impl Room {
         }
     }
 
-    /// What must be free for the one who waits for longest; 0 = nobody does.
+    /// Returns the free bytes that the oldest request needs, or 0 if there is none.
     fn wanted(&self) -> usize {
         let mut waiting = self.waiting();
         while waiting.front().is_some_and(|first| first.tell.is_closed()) {
@@ -98,14 +98,14 @@ impl Room {
         first.map_or(0, |bytes| bytes + self.promised.load(Ordering::Relaxed))
     }
 
-    /// What [`Room::wanted`] says is free. False if nobody waits.
+    /// Grants the oldest request once [`Reservations::needed`] bytes are free. Returns `false` if there is none.
     fn promise(&self) -> bool {
         let Some(Waiting { bytes, tell }) = self.waiting().pop_front() else {
             return false;
         };
         self.promised.fetch_add(bytes, Ordering::Relaxed);
         let promised = self.promised.clone();
-        // Whoever is gone drops it.
+        // If the connection has closed, the reservation is released here.
         let _ = tell.send(Reservation { bytes, promised });
         true
     }
@@ -116,7 +116,7 @@ impl Room {
 }
 
 impl LocalShard {
-    /// Evicts until nothing is above the limit and nobody waits for memory, or nothing more may be evicted.
+    /// Evicts until memory is within the limit and all requests are granted, or nothing more can be evicted.
     fn evict(&self) {
         if self.0.is_evicting.replace(true) {
             return;
@@ -136,7 +136,7 @@ impl LocalShard {
         });
     }
 
-    /// Returns how long to wait until the next slice; none if there is none.
+    /// Runs one slice. Returns the delay before the next, or `None` when eviction is finished.
     fn evict_slice(&self, budget: Duration) -> Option<Duration> {
         let room = &self.0.shared.room;
         let wanted = room.wanted();

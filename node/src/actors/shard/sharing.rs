@@ -1,11 +1,12 @@
-//! The slots go from the first shard to the others, and back.
+//! Distributes slots from the first shard to the secondary shards, and reclaims them.
 //!
 //! ```text
-//!   spread   first ── TakeStretch ──▶ each other; then all threads are told where requests go
-//!   gather   all threads are told; first ── GiveBack ──▶ each other ── the keys ──▶ first, which does nothing meanwhile
+//!   distribute   first ── AssignSlots ──▶ each secondary; then the new routing is published
+//!   reclaim      the routing is withdrawn; first ── ReturnSlots ──▶ each secondary ── keys ──▶ first, which blocks meanwhile
 //! ```
-//! No other shard waits for anybody, so the first one waits no longer than they need for what they have begun. Whatever they
-//! have run is in the journal when their keys are back: what the first shard does next is of one moment.
+//!
+//! Secondary shards never block, so the first shard waits only for work that they have already received. Their writes
+//! are in the journal by the time their keys return, so the first shard then sees a consistent state.
 
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -18,18 +19,19 @@ use super::handle::{AbortOnPanic, LocalShard};
 use super::messages::{AssignSlots, ReturnSlots};
 use super::{ShardActor, TICK};
 
-/// How long the slots stay together after something has needed all: who needs them often does not pay for it each time.
+/// How long the slots stay on the first shard after a reclaim, so that frequent cross-slot commands do not pay for it
+/// each time.
 const REST: Duration = Duration::from_millis(100);
-/// Ticks of a shard after which it tells what it has counted.
+/// Ticks between a secondary shard's statistics reports.
 const TICKS_PER_TALLY: u32 = 10;
 
 impl LocalShard {
-    /// This is the first shard, and these are the others, in the order of their numbers.
+    /// Registers the secondary shards, in index order, with the first shard.
     pub fn lead(&self, others: Vec<Addr<ShardActor>>) {
         *self.0.others.borrow_mut() = others;
     }
 
-    /// Takes all slots back; false if they are here, or this is not the first shard.
+    /// Reclaims all slots. Returns `false` if they are not distributed or this is not the first shard.
     pub(super) fn gather(&self) -> bool {
         if !self.0.shard.borrow().is_spread() {
             return false;
@@ -41,7 +43,7 @@ impl LocalShard {
         for other in others.iter() {
             other.do_send(ReturnSlots { to: to.clone() });
         }
-        // Who is gone leaves nothing to wait for.
+        // Drop this sender, so that the channel closes even if a shard has stopped.
         drop(to);
         let given: Vec<_> = given.iter().flatten().collect();
         if given.len() < others.len() {
@@ -59,7 +61,7 @@ impl LocalShard {
         true
     }
 
-    /// Gives the other shards their slots, if nothing needs all of them.
+    /// Distributes the slots, unless an operation needs all of them on one shard.
     fn spread(&self) {
         let others = self.0.others.borrow();
         if others.is_empty() || self.0.gathered.get().elapsed() < REST {
@@ -77,14 +79,14 @@ impl LocalShard {
             }
         }
         shard.keep(stretches.of(0));
-        // Now that they have been told: what is sent to them comes after.
+        // Publish the routing last, so that requests reach each shard after its `AssignSlots`.
         self.0.node.spread.begin(stretches);
         std::mem::forget(guard);
     }
 }
 
 impl ShardActor {
-    /// The first shard keeps house, for all slots that it has.
+    /// Runs the first shard's periodic maintenance on its current slots.
     pub(super) fn keep_house(&self) {
         let (is_empty, _) = self.shard.with_share(|shard| {
             if shard.is_serving() {
@@ -100,7 +102,7 @@ impl ShardActor {
         }
     }
 
-    /// Another shard does.
+    /// Starts the periodic maintenance of a secondary shard.
     pub(super) fn keep_house_beside(ctx: &mut Context<Self>) {
         let mut ticks = 0;
         ctx.run_interval(TICK, move |me, _| {
@@ -143,7 +145,7 @@ impl Handler<ReturnSlots> for ShardActor {
     fn handle(&mut self, ReturnSlots { to }: ReturnSlots, _: &mut Context<Self>) {
         let (portion, _) = self.shard.with_share(|shard| shard.give_back());
         self.tell_tally();
-        // Nobody but a node that ends takes it not.
+        // This send can only fail during shutdown.
         let _ = to.send(portion);
     }
 }

@@ -1,11 +1,13 @@
-//! Snapshots of the shard: who gets the one that is being taken, how much of it is under way, who comes next.
+//! Queues and paces the shard's snapshots.
 //!
 //! ```text
-//!   TakeSnapshot ──▶ waiting ──▶ running: Begun, Bytes, Bytes, ... Ended ──▶ receiver
-//!                                   ▲                                         │
-//!                                   └──────────── SnapshotTaken ──────────────┘
+//!   TakeSnapshot ──▶ waiting ──▶ running: Started, Bytes, Bytes, ... Ended ──▶ receiver
+//!                                   ▲                                           │
+//!                                   └────────────── SnapshotAck ────────────────┘
 //! ```
-//! The walk goes on in slices, each after a turn of the event loop; it rests while much is under way.
+//!
+//! The keyspace is walked in slices, one per event loop iteration. The walk pauses while too many bytes are
+//! unacknowledged.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,22 +23,22 @@ use super::messages::{
     AbortSnapshot, CutLog, SnapshotPart, SnapshotPiece, SnapshotTaken, TakeSnapshot, Walk,
 };
 
-/// How long the shard walks before others get their turn.
+/// How long the walk runs before it yields.
 const WALK_SLICE: Duration = Duration::from_micros(20);
-/// The same while eviction cannot go on before more is saved: writers wait for that.
+/// The slice length while eviction, and therefore writers, are waiting for the snapshot.
 const EVICTION_SLICE: Duration = Duration::from_micros(200);
-/// Slices after which it rests if others were there meanwhile, and has what they found written.
+/// Slices after which the output is sent and, if clients were active, the walk sleeps.
 const SLICES_PER_TURN: u32 = 5;
-/// The same for a replica: its shard lacks a copy until the snapshot ends, and the stream piles up.
+/// Slices between sleeps for a full resync. It is more urgent: redundancy is reduced and the stream accumulates until
+/// it ends.
 const SLICES_FOR_REPLICA: u32 = 60;
-/// How long it rests then; the clock of timers makes about a millisecond of it. A shard that walked all the time would take a
-/// whole processor from whoever else needs one, the network's threads of the system among them, and one request in ten would
-/// wait for more than a millisecond.
+/// The length of a sleep; timer resolution makes it about 1 ms. A continuous walk would take an entire core from other
+/// threads, including the kernel's network threads, and delay one request in ten by more than 1 ms.
 const REST: Duration = Duration::from_micros(300);
-/// Bytes that were sent and not taken at which the walk rests.
+/// Unacknowledged bytes at which the walk pauses.
 const UNDER_WAY_MAX: usize = 8 << 20;
 
-/// See the module.
+/// The running snapshot and the queued requests.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     running: Option<Running>,
@@ -51,34 +53,36 @@ impl Snapshots {
 
 #[derive(Debug)]
 struct Running {
-    /// None once nobody wants it any more.
+    /// `None` once the snapshot is cancelled.
     order: Option<TakeSnapshot>,
-    /// Bytes that were sent and not taken. Never those of `found`: the walk would wait for an answer that cannot come.
+    /// Bytes sent but not acknowledged. Must exclude `unsent`, or the walk would wait for an acknowledgement that never
+    /// arrives.
     under_way: usize,
-    /// Exempts `under_way` and `found` from `maxmemory`.
+    /// Exempts `in_flight` and `unsent` from `maxmemory`.
     charge: Charge,
-    /// Whether a [`Walk`] is on its way.
+    /// Whether a [`ContinueSnapshot`] is scheduled.
     is_walking: bool,
-    /// What the slices of this turn have found.
+    /// The output of the slices since the last send.
     found: Vec<u8>,
     walk_rate: WalkRate,
 }
 
-/// How fast the shard walks: at rest as fast as it can, under load a little at a time.
+/// Paces the walk: at full speed on an idle shard, and with sleeps under load.
 #[derive(Debug, Default)]
 struct WalkRate {
-    /// How many batches had been run after the last slice.
+    /// The shard's batch count after the last slice.
     batches: u64,
-    /// Since the last rest, ...
+    /// Slices since the last sleep.
     slices: u32,
-    /// ... and whether others were there meanwhile.
+    /// Whether any client batch has run since the last sleep.
     sees_others: bool,
     slices_per_rest: u32,
     rests: bool,
 }
 
 impl WalkRate {
-    /// A slice is done. `batches` = how many were run since the start, `is_awaited` = whether somebody waits for the walk.
+    /// Records a slice. `batches` is the shard's total batch count, and `is_awaited` is whether clients are blocked by
+    /// the snapshot.
     fn note(&mut self, batches: u64, is_awaited: bool) {
         let before = std::mem::replace(&mut self.batches, batches);
         self.sees_others |= batches != before;
@@ -89,12 +93,12 @@ impl WalkRate {
         }
     }
 
-    /// Whether a turn ends here.
+    /// Returns whether the output should be sent now.
     fn ends_turn(&self) -> bool {
         self.rests || self.slices.is_multiple_of(SLICES_PER_TURN)
     }
 
-    /// Until the next slice.
+    /// Waits until the next slice.
     async fn pause(rests: bool) {
         match rests {
             true => tokio::time::sleep(REST).await,
@@ -104,7 +108,7 @@ impl WalkRate {
 }
 
 impl TakeSnapshot {
-    /// False if nobody is there any more.
+    /// Sends a part. Returns `false` if the receiver has stopped.
     fn send(&self, piece: SnapshotPiece) -> bool {
         let part = SnapshotPart { id: self.id, piece };
         self.to.do_send(part);
@@ -158,7 +162,7 @@ impl ShardActor {
         }
     }
 
-    /// Tells a replica's link when its slow socket is about to block writers.
+    /// Notifies a replica link when its slow socket is about to block writers.
     pub(super) fn urge_receiver(&self) {
         let running = self.snapshots.running.as_ref();
         let resting = running.filter(|running| running.under_way >= self.under_way_max());
@@ -174,7 +178,7 @@ impl ShardActor {
         room_for_snapshot(UNDER_WAY_MAX, &self.node.params())
     }
 
-    /// Has the walk go on after others have had their turn, unless much is under way.
+    /// Schedules the next slice, unless too many bytes are in flight.
     fn go_on(&mut self, ctx: &mut Context<Self>) {
         let most = self.under_way_max();
         if let Some(running) = &mut self.snapshots.running {

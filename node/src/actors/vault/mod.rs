@@ -1,10 +1,11 @@
-//! The state of the cluster on the disk. Started on an arbiter of its own, whose thread waits for the disk so that no other has
-//! to; owns the vault; tells whoever sent a commit when it is durable.
+//! Persists the cluster metadata.
 //!
-//! Commits that have come while the disk was busy become one: the disk is asked once, and all are answered in order.
+//! `ConfigActor` starts `MetaStoreActor` on a dedicated thread, so that no other thread blocks on the disk. It owns the
+//! metadata store, accepts `Commit` and `Export`, and sends `Persisted` once a commit is durable. Commits that arrive
+//! while the disk is busy are written together and acknowledged in order.
 //!
-//! If the vault fails, the process ends: a promise that is not on the disk must not be spoken, and a sync that has failed once
-//! says nothing when it is tried again.
+//! If the actor stops or a commit fails, the process exits: a vote or log entry must not be acknowledged unless it is
+//! on disk, and retrying a failed fsync proves nothing.
 
 pub mod messages;
 #[cfg(test)]
@@ -21,27 +22,27 @@ use tracing::{error, warn};
 use self::messages::{Commit, Export, Persisted};
 use super::exit_guard::ExitGuard;
 
-/// Mailbox; bounds `send` only.
+/// Mailbox capacity. Applies to `send` but not to `do_send`.
 const MAILBOX: usize = 1024;
-/// A disk that takes longer delays votes.
+/// Commits slower than this are logged, because they delay Raft votes.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Writes commits to the metadata store.
 pub struct VaultActor {
     vault: Vault,
     tell: Recipient<Persisted>,
-    /// Commits that have come and are not written.
+    /// The sequence numbers of the commits that have not been written yet.
     waiting: Vec<u64>,
-    /// Their changes, in order.
+    /// The changes of those commits, in order.
     changes: Vec<Change>,
-    /// It is one commit, of independent changes.
+    /// Whether the batch is a single commit that need not be atomic.
     are_independent: bool,
     has_ballast: bool,
     _exit_guard: ExitGuard,
 }
 
 impl VaultActor {
-    /// Keeps `vault`; tells `tell` of every commit.
+    /// Creates an actor that acknowledges each commit to `reply_to`.
     pub fn new(vault: Vault, tell: Recipient<Persisted>, exit_guard: ExitGuard) -> Self {
         VaultActor {
             has_ballast: vault.has_ballast(),
@@ -85,7 +86,7 @@ impl VaultActor {
     }
 }
 
-/// What the disk holds is not known any more.
+/// Exits the process, because the state on disk is unknown.
 fn give_up(error: &VaultError) -> ! {
     let cause = error.source().map(ToString::to_string);
     error!(%error, cause, "the state of the cluster cannot be saved: the node stops");
@@ -100,7 +101,7 @@ impl Actor for VaultActor {
     }
 }
 
-/// Write what has come. Sent by the actor to itself: it is handled after everything that is in the mailbox already.
+/// Writes the pending commits. The actor sends it to itself, so that commits already in the mailbox are batched.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 struct WritePending;
@@ -134,7 +135,7 @@ impl Handler<Export> for VaultActor {
     type Result = ();
 
     fn handle(&mut self, Export { path, text }: Export, _: &mut Context<Self>) {
-        // The copy must not know more than the vault.
+        // The export must not be ahead of the metadata store.
         self.write_down();
         if let Err(error) = export(&path, &text) {
             let path = path.display();

@@ -7,7 +7,7 @@ use actix::{Addr, Arbiter, System};
 use super::*;
 use crate::actors::exit_guard::{Child, ChildExited, Exit};
 
-/// Writes down what it hears.
+/// Forwards the actor's messages to the test.
 struct Ear {
     persisted: Sender<u64>,
     exited: Sender<ChildExited>,
@@ -33,7 +33,7 @@ impl Handler<ChildExited> for Ear {
     }
 }
 
-/// A vault actor in a directory of its own, and what is heard of it.
+/// The temporary directory and the reports of the actor under test.
 struct Stage {
     dir: std::path::PathBuf,
     persisted: Receiver<u64>,
@@ -41,7 +41,7 @@ struct Stage {
 }
 
 impl Stage {
-    /// Plays `play` with the actor on its own thread, as in a node.
+    /// Runs a test with the actor on a dedicated thread, as in a node.
     fn play(name: &str, play: impl FnOnce(&Stage, Addr<VaultActor>)) {
         let name = format!("almandine-vault-actor-{name}-{}", std::process::id());
         let dir = std::env::temp_dir().join(name);
@@ -118,7 +118,7 @@ fn the_readable_copy_is_written() {
     });
 }
 
-/// A vault that panics must take the node with it, and the node hears of it.
+/// A panic in the metadata store must reach the parent, which stops the node.
 #[test]
 fn commits_out_of_order_are_a_bug_that_the_parent_hears_of() {
     Stage::play("bug", |stage, addr| {

@@ -1,15 +1,16 @@
-//! What is known of the end of a process, and of that of its connections.
+//! Tests for distinguishing a process exit from lost connections.
 
 use super::*;
 
-/// A process, as its host sees it.
+/// The sockets of a simulated peer process.
 struct Process {
     listener: TcpListener,
     link: Raw,
 }
 
 impl Process {
-    /// It has a link to `to`, and says that this leads from another port by so much.
+    /// Connects to `to` and reports the endpoints. A non-zero `port_mask` alters the reported source port, as if there
+    /// were a proxy in between.
     async fn start(to: &mut Node, moved: u16) -> Process {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut link = Raw::dial(to, B).await;
@@ -28,11 +29,11 @@ impl Process {
         Process { listener, link }
     }
 
-    /// It is watched.
+    /// Accepts the watch connection.
     async fn watched(&self) -> TcpStream {
         let (stream, _) = self.listener.accept().await.unwrap();
         let mut raw = Raw::greet(stream, B, Side::Listener).await;
-        // What is unread when a socket is closed makes it a reset.
+        // Closing a socket with unread data would send a reset.
         let mut read = BytesMut::new();
         while raw.opener.decode(&mut read).unwrap().is_none() {
             assert_ne!(raw.stream.read_buf(&mut read).await.unwrap(), 0);
@@ -49,7 +50,7 @@ fn the_end_of_a_process_is_known_whatever_is_unread() {
             let process = Process::start(&mut a, 0).await;
             let watched = process.watched().await;
             let Process { listener, link } = process;
-            // Its host may come to the link last.
+            // The kernel may close the link after the other sockets.
             let link = is_first.then_some(link);
             drop((watched, listener));
             a.lost(B).await;
@@ -63,7 +64,7 @@ fn the_end_of_a_process_is_known_whatever_is_unread() {
 fn the_end_of_connections_is_not_that_of_a_process() {
     play(async {
         let mut a = Node::start(settings(A));
-        // The process listens still; the connection is reset.
+        // Either the process is still listening, or the watch connection is reset instead of closed.
         for is_reset in [false, true] {
             let process = Process::start(&mut a, 0).await;
             let watched = process.watched().await;
@@ -78,7 +79,7 @@ fn the_end_of_connections_is_not_that_of_a_process() {
             assert!(more.is_err(), "{more:?}");
             drop(listener);
         }
-        // Something is between the two, and is gone.
+        // The sockets that close belong to a proxy between the nodes.
         drop(Process::start(&mut a, 1).await);
         a.lost(B).await;
         let more = timeout(2 * watch::PATIENCE, a.reports.recv()).await;

@@ -1,4 +1,4 @@
-//! Exchanges what is not in the Raft log with peers: `availability-zone` and the Sentinel port.
+//! Exchanges settings that are not in the Raft log with peers: `availability-zone` and the Sentinel port.
 
 use almandine_cluster::frame::Body;
 use almandine_cluster::id::NodeId;
@@ -6,7 +6,7 @@ use almandine_cluster::machine::Event;
 
 use super::ClusterDriver;
 
-/// Characters of a zone's name that count.
+/// Zone names are truncated to this many characters.
 const ZONE_MAX: usize = 255;
 
 impl ClusterDriver {

@@ -23,7 +23,7 @@ impl ClusterDriver {
         self.machine.identity().group.is_some()
     }
 
-    /// `None` while the node loads its files.
+    /// Returns the state of the dataset, or `None` while it is loading.
     fn local_data(&self) -> Option<LocalData> {
         self.shard.as_ref()?;
         let (journal, upstream) = (&self.node.journal, self.node.replication.upstream().clone());
@@ -83,7 +83,7 @@ impl ClusterDriver {
             .awaits_seeds(&self.machine, self.local_data().as_ref())
     }
 
-    /// Tells the shards whether the node waits for seeds, and logs which ones whenever that changes.
+    /// Publishes whether the node is waiting for seeds, and logs the missing ones when they change.
     pub(super) fn publish_seed_wait(&mut self) {
         let is_waiting = self.awaits_seeds();
         if let Some(cluster) = self.shared() {
@@ -120,7 +120,7 @@ impl ClusterDriver {
         }
     }
 
-    /// The seeds have been looked up.
+    /// Records the resolved seed addresses and dials them.
     pub(in super::super) fn seeds_found(&mut self, found: &SeedsFound) {
         for (name, addresses) in &found.addresses {
             self.bootstrap.seeds.resolved(name, addresses);
@@ -132,7 +132,7 @@ impl ClusterDriver {
         self.meet_seeds(found.addresses.values().flatten().copied().collect());
     }
 
-    /// A node, possibly this one, has answered at a bus address.
+    /// Records the node, possibly this one, that was reached at a bus address.
     pub(super) fn note_answer(&mut self, address: &str, node: NodeId) {
         if let Ok(address) = address.parse::<SocketAddr>() {
             self.bootstrap.seeds.answered(address, node);

@@ -1,4 +1,4 @@
-//! `cluster-config-file`: what was decided last, for people. The node itself never reads it again.
+//! Exports the committed topology to `cluster-config-file` for operators. The node never recovers from this file.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,19 +9,19 @@ use almandine_cluster::topology::Topology;
 use super::ClusterDriver;
 use crate::actors::vault::messages::Export;
 
-/// Ticks between two copies (1 s): one keeps the disk busy for as long as several decisions do, and nobody waits for it.
+/// Minimum ticks between exports (1 s). An export costs as much disk time as several commits and is not urgent.
 const AGAIN: u32 = 40;
-/// Ticks after a decision (0.2 s): until then the disk is left to those that may follow, as in a failover.
+/// Ticks to wait after a commit (0.2 s), which leaves the disk free for further commits, as in a failover.
 const LATER: u32 = 8;
 
-/// See the module.
+/// The state of the periodic export.
 #[derive(Debug)]
 pub(super) struct Copy {
-    /// Beside the vault, wherever CONFIG SET dir leads.
+    /// Fixed at startup, so that the file stays next to the metadata store after CONFIG SET dir.
     path: PathBuf,
-    /// What the last one shows.
+    /// The topology that was last exported.
     shown: Option<Arc<Topology>>,
-    /// Ticks until the next one may be written.
+    /// Ticks until the next export is allowed.
     pause: u32,
 }
 
@@ -41,20 +41,20 @@ impl ClusterDriver {
         self.write_copy();
     }
 
-    /// Something was decided.
+    /// Delays the next export after a commit.
     pub(super) fn postpone_copy(&mut self) {
         if self.copy.pause == 0 {
             self.copy.pause = LATER;
         }
     }
 
-    /// CLUSTER SAVECONFIG.
+    /// Exports immediately, for CLUSTER SAVECONFIG.
     pub(super) fn write_copy_anew(&mut self) {
         (self.copy.shown, self.copy.pause) = (None, 0);
         self.write_copy();
     }
 
-    /// Writes it if it is out of date. What a server of others has left there stays until the node has a part in that cluster.
+    /// Exports the topology if it has changed. A file written by Redis or Valkey is kept until its import is complete.
     fn write_copy(&mut self) {
         if self.copy.pause > 0 || self.machine.awaits().is_some() {
             return;
@@ -65,7 +65,7 @@ impl ClusterDriver {
         let cluster_view = cluster.cluster_view();
         let shown = Some(cluster_view.topology.clone());
         if self.copy.shown == shown {
-            // Whoever compares the same two again sees it at once.
+            // Keep the newer `Arc`, so that the next comparison succeeds on pointer equality.
             self.copy.shown = shown;
             return;
         }

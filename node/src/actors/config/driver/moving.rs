@@ -1,9 +1,9 @@
-//! Nodes that have come back with other addresses. The log says where everybody is, but it needs links to decide anything:
+//! Finds members that have restarted with different addresses. Addresses are stored in the Raft log, but updating them
+//! needs working links.
 //!
-//! ```text
-//!   one node is somewhere else     it dials the others, and they tell it where they see it; the log says so soon
-//!   all of them are                who asks at cluster-seeds finds somebody; whoever is found tells of those that it has links to
-//! ```
+//! - If one node has moved, it dials its peers. They report the address they see, which is then committed.
+//! - If all nodes have moved, they dial `cluster-seeds`. Each node gossips the new addresses of the peers it has
+//!   reached.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -17,22 +17,22 @@ use super::{ClusterDriver, parcel};
 use crate::actors::bus::messages::Parcel;
 use crate::actors::config::membership;
 
-/// Ticks between two words about those who are elsewhere than the log says (1 s).
+/// Ticks between gossip messages about members whose committed address is stale (1 s).
 const AGAIN: u32 = 40;
 
-/// See the module.
+/// The state of address discovery.
 #[derive(Debug, Default)]
 pub(super) struct Moving {
-    /// Ticks since the others were told.
+    /// Ticks since the last gossip message.
     age: u32,
-    /// Where this node looks for itself.
+    /// This node's committed address, while it is being probed.
     doubted: Option<SocketAddr>,
     /// The host name in `cluster-announce-ip`, and what it last resolved to.
     announced: Option<(String, IpAddr)>,
 }
 
 impl ClusterDriver {
-    /// Whether `cluster-seeds` may help: somebody is missing.
+    /// Returns whether peers may be missing, so that `cluster-seeds` should be dialled.
     pub(in super::super) fn misses_somebody(&self) -> bool {
         let awaits = self.machine.awaits();
         self.machine.is_unattached()
@@ -41,8 +41,8 @@ impl ClusterDriver {
             || awaits.is_some_and(|nodes| !nodes.is_empty())
     }
 
-    /// Whether a group node should greet this address: no connected member is there, so the node there may be new or belong to a
-    /// group that began apart.
+    /// Returns whether a group member should send a meet to this address. If no connected member is there, the node
+    /// there may be new or belong to a group that formed separately.
     fn is_stranger_to(&self, ip: IpAddr, bus_port: u16) -> bool {
         let is_it = |address: &Address| address.bus_port == bus_port && address.ip == Some(ip);
         let is_connected = |node| node == self.myself || self.links.address_of(node).is_some();
@@ -51,7 +51,7 @@ impl ClusterDriver {
             && !members.any(|(&node, member)| is_it(&member.address) && is_connected(node))
     }
 
-    /// Somebody may be there.
+    /// Dials the seeds, to join them or to find moved members.
     pub(super) fn meet_seeds(&mut self, seeds: BTreeSet<SocketAddr>) {
         let is_alone = self.machine.is_unattached();
         for seed in seeds {
@@ -69,7 +69,8 @@ impl ClusterDriver {
         }
     }
 
-    /// In a cluster that forms by itself, a seed that has lost its disk may know no other address, and would start a second cluster.
+    /// Returns an invitation for a seed, if the cluster forms automatically. A seed that has lost its disk may know no
+    /// other address and would otherwise start a second cluster.
     pub(super) fn invitation(&self, seed: &str) -> Option<Parcel> {
         let seed: SocketAddr = seed.parse().ok()?;
         (self.node.params().cluster_primaries > 0)
@@ -84,13 +85,13 @@ impl ClusterDriver {
         self.look_for_myself();
     }
 
-    /// The host name in `cluster-announce-ip` has been resolved.
+    /// Records the address that the host name in `cluster-announce-ip` resolved to.
     pub(in super::super) fn note_announced(&mut self, name: String, ip: IpAddr) {
         self.moving.announced = Some((name, ip));
         self.readdress();
     }
 
-    /// Applies the announced address. Until a name has resolved, the node is where its peers see it.
+    /// Applies the announced address. Until a host name has resolved, the address observed by peers is used.
     pub(super) fn readdress(&mut self) {
         let params = self.node.params();
         let mut address = membership::address(&params);
@@ -102,14 +103,14 @@ impl ClusterDriver {
         self.handle(Event::Readdressed(address));
     }
 
-    /// A node says where it is.
+    /// Records the address that a peer has announced.
     pub(super) fn note_hello(&mut self, peer: NodeId, hello: &Hello) {
         if self.links.note_address(peer, &hello.address) {
             self.tell_moved();
         }
     }
 
-    /// The others hear of those who are elsewhere than the log says.
+    /// Sends the current addresses of moved members to all connected peers.
     fn tell_moved(&mut self) {
         self.moving.age = 0;
         let moved = self.links.moved(self.machine.topology());
@@ -124,7 +125,7 @@ impl ClusterDriver {
         }
     }
 
-    /// Another node says where it has links to others.
+    /// Dials members at the addresses that a peer has gossiped.
     pub(super) fn try_moved(&mut self, moved: Vec<(NodeId, SocketAddr)>) {
         for (node, address) in moved {
             let is_member = self.machine.topology().member(node).is_some();
@@ -134,7 +135,8 @@ impl ClusterDriver {
         }
     }
 
-    /// Nobody sees this node where the log says that it is; that may be an address of another host, which leads here.
+    /// Dials this node's committed address if no peer observes it there. It may still be valid, if another host
+    /// forwards it here.
     fn look_for_myself(&mut self) {
         let address = self.machine.doubted_address();
         let doubted = address.and_then(|it| Some(SocketAddr::new(it.ip?, it.bus_port)));
@@ -144,7 +146,7 @@ impl ClusterDriver {
         self.moving.doubted = doubted;
     }
 
-    /// This node has answered itself.
+    /// Handles a connection that reached this node itself.
     pub(super) fn found_itself(&mut self, address: &str) {
         if self
             .moving

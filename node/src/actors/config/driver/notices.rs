@@ -1,4 +1,4 @@
-//! Decides when clients are notified of a change of roles; the shard does it.
+//! Schedules the notifications of role changes that the shard sends to clients.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What the shard is told to be: the only way in which the role of a node with others changes.
+//! Assigns the shard its replication role. In a cluster or group, this is the only way that the role changes.
 
 use actix::Addr;
 use almandine_cluster::machine::Assignment;
@@ -10,16 +10,16 @@ use super::ClusterDriver;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{ChangeRole, EndStartup};
 
-/// What the shard is to be.
+/// The role of the data plane.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Part {
     Primary {
         epoch: u64,
     },
-    /// The primary of a replication group that copies a server outside.
+    /// The primary of a replication group, replicating from an external server.
     Copyist(SyncSource),
     Replica(SyncSource),
-    /// Nobody knows yet.
+    /// No role is assigned yet.
     Undecided,
 }
 
@@ -52,7 +52,8 @@ impl ClusterDriver {
         }
     }
 
-    /// A lease that ends for a moment takes nothing back: until it is there again no client is served.
+    /// Returns whether the node may take or keep the primary role. An expired lease does not revoke the role; clients
+    /// are just not served until it is renewed.
     fn may_begin_to_lead(&self) -> bool {
         let leads = matches!(self.part, Some(Part::Primary { .. } | Part::Copyist(_)));
         let cluster = self.shared();
@@ -74,7 +75,8 @@ impl ClusterDriver {
         }
     }
 
-    /// Whether the node needs only its own disk to become a primary. Clients must not take it for a replica meanwhile.
+    /// Returns whether the node can become primary without any peer. Clients must not see it as a replica in the
+    /// meantime.
     fn leads_unaided(&self) -> bool {
         let is_named = matches!(self.machine.assignment(), Assignment::Primary { .. });
         is_named && self.machine.is_unattached() && !self.awaits_seeds()

@@ -1,7 +1,7 @@
 //! Carries out FAILOVER in a replication group, and disconnects the clients of a demoted primary.
 //!
-//! Clients that know nothing of the group stay with the node that they have found, whatever it answers. Their connections are closed
-//! once the new primary accepts writes, so that they find it when they reconnect.
+//! Clients that are unaware of the group stay connected to their node, whatever errors it returns. Their connections
+//! are closed once the new primary accepts writes, so that they find it when they reconnect.
 
 use almandine_cluster::failover::Now;
 use almandine_cluster::id::NodeId;
@@ -17,19 +17,19 @@ use tracing::info;
 use super::ClusterDriver;
 use super::part::Part;
 
-/// Ticks for which clients of a primary that was replaced may still read why their writes are refused (100 ms).
+/// Ticks that clients of a demoted primary get to read their error replies before they are disconnected (100 ms).
 const FAREWELL: u32 = 4;
 
-/// This node was the primary.
+/// A demotion whose clients have not been disconnected yet.
 #[derive(Debug)]
 pub(super) struct Deposed {
-    /// The youngest client of that time.
+    /// The highest client ID at the time of the demotion.
     last_client: u64,
     age: u32,
 }
 
 impl ClusterDriver {
-    /// FAILOVER or SENTINEL FAILOVER from a client of this node.
+    /// Handles FAILOVER or SENTINEL FAILOVER from a client of this node.
     pub(in super::super) fn switch(&mut self, switch: Switch) {
         if let Switch::Begin { to, is_forced, .. } = switch {
             info!(
@@ -81,7 +81,7 @@ impl ClusterDriver {
         }
     }
 
-    /// The reachable members that replicate from this node, with their acknowledged offsets.
+    /// Returns the reachable members that replicate from this node, with their acknowledged offsets.
     fn online_replicas(&self) -> Vec<(NodeId, u64)> {
         let Some(heard) = self.shared().map(|cluster| cluster.heard()) else {
             return Vec::new();
@@ -102,7 +102,7 @@ impl ClusterDriver {
             .collect()
     }
 
-    /// The shard has another part; `before` was that of until now.
+    /// Records a demotion after a role change. `before` is the previous role.
     pub(super) fn note_deposition(&mut self, before: Option<&Part>) {
         let led = matches!(before, Some(Part::Primary { .. }));
         let leads = matches!(self.part, Some(Part::Primary { .. } | Part::Copyist(_)));
@@ -143,7 +143,7 @@ impl ClusterDriver {
         }
     }
 
-    /// Whether another node leads the group, and acts.
+    /// Returns whether another node is the group's primary and is serving.
     fn is_replaced(&self) -> bool {
         let shard = self.topology.role(self.myself).and_then(Role::shard);
         let led = shard.and_then(|shard| Some((shard, self.topology.shards().get(&shard)?)));

@@ -1,4 +1,4 @@
-//! A node that goes on in the cluster that Redis has left waits for the others. Operators must see for whom.
+//! Logs the nodes that are still missing from a cluster imported from Redis.
 
 use std::collections::BTreeSet;
 
@@ -7,13 +7,13 @@ use tracing::info;
 
 use super::ClusterDriver;
 
-/// Ticks until the same is said again (1 min).
+/// Ticks before an unchanged message is repeated (1 min).
 const AGAIN: u32 = 2400;
 
-/// See the module.
+/// Rate-limits the log message.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
-    /// Who was named last.
+    /// The missing nodes, as last logged.
     told: Option<BTreeSet<NodeId>>,
     age: u32,
 }

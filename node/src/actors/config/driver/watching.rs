@@ -1,4 +1,5 @@
-//! What passes between the machine and the failure detector: who is silent, who shall lead, what a client asked of both.
+//! Relays reachability, failover proposals and client requests between the cluster state machine and the failure
+//! detector.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ use crate::actors::failure_detector::messages::{
 use crate::actors::shard::messages::{AcceptData, PauseWrites, ResumeWrites};
 
 impl ClusterDriver {
-    /// Does what the failure detector wants.
+    /// Handles a report from the failure detector.
     pub(in super::super) fn hear_detector(&mut self, report: DetectorReport) {
         match report {
             DetectorReport::SendToPeer { to, message } => {
@@ -68,7 +69,7 @@ impl ClusterDriver {
         });
     }
 
-    /// The failure detector may not know yet that the node has been demoted.
+    /// Forwards `AcceptData` only on a primary: the failure detector may not know yet that the node has been demoted.
     fn accept_data(&self) {
         if let Some(shard) = self
             .shard
@@ -79,7 +80,7 @@ impl ClusterDriver {
         }
     }
 
-    /// Where this node answers clients of Sentinel, if it does.
+    /// Announces this node's Sentinel port to a peer, if it has one.
     pub(super) fn tell_sentinel_port(&mut self, to: NodeId) {
         let params = self.node.params();
         let port = match params.sentinel_announce_port {
@@ -100,24 +101,24 @@ impl ClusterDriver {
         }
     }
 
-    /// The hand-over that is under way is not wanted any more.
+    /// Aborts the handover in progress.
     pub(super) fn abort_failover(&self, client: u64) {
         self.detector.do_send(Abort { client });
     }
 
-    /// The node is about to end.
+    /// Forwards the start or cancellation of a shutdown to the failure detector.
     pub(in super::super) fn depart(&self, order: Depart) {
         self.detector.do_send(order);
     }
 
-    /// The failure detector wants this decided.
+    /// Proposes a change on behalf of the node itself.
     pub(super) fn propose(&mut self, change: Change) {
         let client = self.requests.own();
         let order = Order::Change(change);
         self.handle(Event::Propose { client, order });
     }
 
-    /// To a member.
+    /// Sends a message to a member.
     pub(super) fn say_to(&mut self, to: NodeId, body: Body) {
         let frame = self.machine.frame(body);
         let member = self.machine.topology().member(to);
@@ -125,14 +126,15 @@ impl ClusterDriver {
         self.carry_out(vec![Effect::Send { to, address, frame }]);
     }
 
-    /// What is thought of others, or whether this node may lead, is different now.
+    /// Handles a change in peer reachability or in this node's lease.
     fn judged(&mut self) {
         self.tell_who_is_silent();
         self.publish();
         self.tell_part();
     }
 
-    /// Who is silent for long votes no more, if somebody else can.
+    /// Reports unreachable peers to the state machine, which replaces a voter that stays unreachable if another node
+    /// can vote.
     fn tell_who_is_silent(&mut self) {
         let Some(cluster) = self.shared() else {
             return;

@@ -1,8 +1,8 @@
-//! Memory that the kernel receives into: buffers of one size, offered to it in a ring that both sides see, taken by it as
-//! bytes arrive, and offered again when the connection has done with them. Nothing belongs to a client that is silent.
+//! The pool of fixed-size receive buffers. The kernel takes buffers from a shared buffer ring as data arrives, and they
+//! return to it once consumed. An idle client holds none.
 //!
-//! Their number follows the load. Too few, and the kernel ends the receiving of a connection that finds none, which costs a fifth
-//! of the rate with 500 clients; too many, and they take turns outside the processor's cache.
+//! The pool size follows the load. With too few buffers the kernel terminates multishot receives, which costs 20% of
+//! the throughput with 500 clients. With too many, they no longer fit in the CPU cache.
 #![expect(
     unsafe_code,
     reason = "memory that the kernel writes into has no safe form"
@@ -18,51 +18,53 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use io_uring::Submitter;
 use io_uring::types::BufRingEntry;
 
-/// Bytes of a buffer.
+/// The size of a buffer in bytes.
 pub(super) const SIZE: usize = 16 * 1024;
-/// Buffers at first, and at least.
+/// The initial and minimum number of buffers.
 const FIRST: u16 = 64;
-/// Buffers at most; a power of two.
+/// The maximum number of buffers; a power of two.
 const MOST: u16 = 1024;
-/// While so many bytes are lent no buffer is added: reads are long then, and asking anew costs little beside them.
+/// The pool does not grow while this many bytes are lent out. Reads are large then, so resubmitting a receive is
+/// comparatively cheap.
 const ENOUGH: usize = 2 << 20;
-/// After so many reads the buffers that they have not needed are given up.
+/// The number of reads after which unneeded buffers are released.
 const PERIOD: u16 = 8 * MOST;
-/// Bytes of the ring in front of the buffers; whole pages.
+/// The size of the buffer ring at the start of the mapping; a multiple of the page size.
 const RING: usize = MOST as usize * size_of::<BufRingEntry>();
 const MAPPED: usize = RING + MOST as usize * SIZE;
-/// The only group of buffers of a ring.
+/// The ID of the ring's only buffer group.
 pub(super) const GROUP: u16 = 0;
 
-/// See the module.
+/// The buffer pool.
 ///
-/// Invariant: a number below `MOST` is either spare, or offered in the ring, or taken by the kernel, or held by exactly one [`Lent`].
+/// Invariant: each ID below `BUFFERS_MAX` is either spare, offered in the ring, taken by the kernel, or held by exactly
+/// one [`PooledBuffer`].
 #[derive(Debug)]
 pub(super) struct Buffers {
-    /// `MAPPED` bytes: first the ring, then the buffers.
+    /// `MAPPED_BYTES` bytes: the ring, followed by the buffers.
     memory: NonNull<u8>,
-    /// How many offers were ever made, modulo 2^16.
+    /// The total number of buffers offered, modulo 2^16.
     tail: Cell<u16>,
-    /// Buffers that are out of use, and take no memory.
+    /// Unused buffers, which have no resident memory.
     spare: RefCell<Vec<u16>>,
-    /// So many of the next that come back become spare.
+    /// The number of buffers to retire as they are returned.
     surplus: Cell<u16>,
     usage: Cell<Usage>,
 }
 
-/// How many buffers are lent.
+/// Statistics on the buffers that are lent out.
 #[derive(Debug, Clone, Copy, Default)]
 struct Usage {
     now: u16,
-    /// What is in them.
+    /// The bytes received into them.
     bytes: usize,
-    /// Most at a time in this period.
+    /// The highest number lent at once in this period.
     peak: u16,
     /// Reads in this period.
     reads: u16,
 }
 
-/// A buffer that the kernel has filled. Offered to it again when dropped.
+/// A buffer that the kernel has filled. Returns to the pool when dropped.
 #[derive(Debug)]
 pub(in super::super) struct Lent {
     buffers: Rc<Buffers>,
@@ -73,13 +75,13 @@ pub(in super::super) struct Lent {
 const _: () = assert!(SIZE <= u16::MAX as usize && MOST.is_power_of_two());
 
 impl Buffers {
-    /// Maps memory and makes it known to the kernel behind `submitter`.
+    /// Maps the pool and registers it with the ring of `submitter`.
     ///
     /// # Errors
-    /// The system gives no memory, or the kernel does not know such rings.
+    /// Fails if the memory cannot be mapped or the kernel does not support buffer rings.
     ///
     /// # Safety
-    /// The ring behind `submitter` is gone, with all requests in it, before the buffers are dropped.
+    /// The ring and all its operations must have ended before the pool is dropped.
     pub(super) unsafe fn new(submitter: &Submitter<'_>) -> io::Result<Rc<Self>> {
         // SAFETY: a new mapping that overlaps nothing.
         let memory = unsafe {
@@ -106,7 +108,7 @@ impl Buffers {
             usage: Cell::default(),
         };
         let ring = memory.as_ptr() as u64;
-        // SAFETY: the mapping is aligned to pages, holds `MOST` entries, and lives as long as the caller promises.
+        // SAFETY: the mapping is page-aligned and holds `BUFFERS_MAX` entries; the caller guarantees its lifetime.
         unsafe { submitter.register_buf_ring_with_flags(ring, MOST, GROUP, 0)? };
         for number in 0..FIRST {
             buffers.offer(number);
@@ -114,7 +116,7 @@ impl Buffers {
         Ok(Rc::new(buffers))
     }
 
-    /// Offers one more buffer, for a connection that has found none; false = there may be no more.
+    /// Adds a buffer after a receive found none. Returns `false` if the pool may not grow.
     pub(super) fn grow(&self) -> bool {
         self.surplus.set(0);
         if self.usage.get().bytes >= ENOUGH {
@@ -124,15 +126,15 @@ impl Buffers {
         number.inspect(|number| self.offer(*number)).is_some()
     }
 
-    /// Buffers that are not spare.
+    /// Returns the number of buffers that are not spare.
     fn in_use(&self) -> u16 {
         MOST - self.spare.borrow().len() as u16
     }
 
-    /// The kernel has filled buffer `number` with `length` bytes.
+    /// Takes ownership of buffer `id`, which the kernel has filled with `length` bytes.
     ///
     /// # Safety
-    /// The kernel has just named this buffer in a completion, and nobody else has heard of it.
+    /// `id` must come from a completion, and this must be the only call for that completion.
     pub(super) unsafe fn lend(self: &Rc<Self>, number: u16, length: usize) -> Lent {
         debug_assert!(!self.spare.borrow().contains(&number) && length <= SIZE);
         let mut usage = self.usage.get();
@@ -153,7 +155,7 @@ impl Buffers {
         }
     }
 
-    /// Buffer `number`, which held `length` bytes, is lent no more.
+    /// Takes back buffer `id`, which held `length` bytes.
     fn take_back(&self, number: u16, length: usize) {
         self.usage.update(|usage| Usage {
             now: usage.now - 1,
@@ -166,17 +168,18 @@ impl Buffers {
         self.surplus.set(surplus);
         self.spare.borrow_mut().push(number);
         if page_size() <= SIZE {
-            // SAFETY: whole pages of this buffer alone, which nobody reads or writes. If it fails they are merely kept.
+            // SAFETY: the range covers only pages of this buffer, which is not in use. On failure they just stay
+            // resident.
             unsafe { libc::madvise(self.address(number).cast(), SIZE, libc::MADV_DONTNEED) };
         }
     }
 
-    /// The kernel may use buffer `number`, which nobody reads or writes.
+    /// Makes buffer `id`, which must not be in use, available to the kernel.
     fn offer(&self, number: u16) {
         let (tail, ring) = (self.tail.get(), self.memory.as_ptr());
         let place = usize::from(tail & (MOST - 1));
-        // SAFETY: `place` is inside the ring, and the kernel does not look at an entry beyond the tail. The last two bytes
-        // of an entry, which are the tail in the first one, are not touched.
+        // SAFETY: `index` is inside the ring, and the kernel does not read entries beyond the tail. The last two bytes
+        // of an entry, which hold the tail in the first entry, are not touched.
         let entry = unsafe { &mut *ring.cast::<BufRingEntry>().add(place) };
         entry.set_addr(self.address(number) as u64);
         entry.set_len(SIZE as u32);
@@ -199,8 +202,8 @@ impl Buffers {
 
 impl Drop for Buffers {
     fn drop(&mut self) {
-        // SAFETY: the mapping is ours, nobody is lent a part of it (they hold an `Rc`), and the kernel has forgotten it, as
-        // the caller of `new` has promised.
+        // SAFETY: the mapping is owned, no buffer is lent out (each holds an `Rc`), and the caller of `new` guarantees
+        // that the kernel no longer uses it.
         unsafe { libc::munmap(self.memory.as_ptr().cast(), MAPPED) };
     }
 }
@@ -209,7 +212,7 @@ impl Deref for Lent {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: the kernel has filled so many bytes, and writes no more of them before the buffer is offered again.
+        // SAFETY: the kernel has initialized `length` bytes and does not write to the buffer until it is offered again.
         unsafe {
             std::slice::from_raw_parts(self.buffers.address(self.number), usize::from(self.length))
         }
@@ -222,7 +225,7 @@ impl Drop for Lent {
     }
 }
 
-/// Bytes. The kernel rounds a range that it is to forget up to whole pages.
+/// Returns the page size in bytes. `madvise` rounds its range up to a multiple of it.
 fn page_size() -> usize {
     // SAFETY: takes no pointers.
     usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(usize::MAX)
@@ -237,7 +240,7 @@ mod tests {
     use super::super::queues::{Done, Queues};
     use super::*;
 
-    /// Each of `pairs` sends its number; returns how often receiving had to be asked for again, and the buffers in use.
+    /// Sends a message on each pair. Returns the number of receives that found no buffer, and the pool size.
     fn round(queues: &mut Queues, pairs: &[(UnixStream, UnixStream)]) -> (usize, u16) {
         for (number, (client, _)) in (0_u32..).zip(pairs) {
             (&*client).write_all(&number.to_le_bytes()).unwrap();

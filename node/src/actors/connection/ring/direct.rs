@@ -1,13 +1,13 @@
-//! Receiving without the ring, into memory that is not initialized.
+//! Direct `recv(2)` into uninitialized memory, bypassing the ring.
 #![expect(unsafe_code, reason = "std reads into initialized memory only")]
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// Appends what has come through `socket`, at most `most` bytes and what `into` has room for; 0 = the peer has closed.
+/// Appends at most `max_len` bytes to the spare capacity of `into`. Returns 0 at EOF.
 ///
 /// # Errors
-/// `WouldBlock`: nothing has come.
+/// `WouldBlock` if no data is available.
 pub(super) fn receive_into(
     socket: BorrowedFd<'_>,
     into: &mut Vec<u8>,
@@ -15,7 +15,7 @@ pub(super) fn receive_into(
 ) -> io::Result<usize> {
     let room = into.spare_capacity_mut();
     let length = room.len().min(most);
-    // SAFETY: `room` is writable for `length` bytes.
+    // SAFETY: `spare` is writable for `length` bytes.
     let received = unsafe {
         libc::recv(
             socket.as_raw_fd(),
@@ -25,7 +25,7 @@ pub(super) fn receive_into(
         )
     };
     let count = usize::try_from(received).map_err(|_| io::Error::last_os_error())?;
-    // SAFETY: the kernel has written `count` bytes behind the others, no more than there was room for.
+    // SAFETY: the kernel has initialized the first `count` bytes of the spare capacity.
     unsafe { into.set_len(into.len() + count) };
     Ok(count)
 }

@@ -1,5 +1,5 @@
-//! Moves the ring on: woken by the kernel's event and by connections with something to ask for, and behind them, so that
-//! what all of them ask for is handed over in one call.
+//! The task that drives the ring. It is woken by the eventfd and by connections with operations to submit. It runs
+//! after those connections, so that all their operations are submitted in one system call.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -18,28 +18,28 @@ use tracing::error;
 use super::super::remember;
 use super::{Ring, is_left};
 
-/// How often the queues are looked at while connections leave the ring: the event may come late, or never.
+/// The polling interval during the fallback to epoll, when the eventfd may fire late or never.
 const LEAVING: Duration = Duration::from_millis(1);
 
-/// How long the ring may keep the thread busy before epoll and the timers are looked at. The runtime alone does so after 61 tasks,
-/// however long they take.
+/// How long the ring may occupy the thread before epoll and the timers are polled. By itself, the runtime polls them
+/// every 61 tasks, however long those take.
 const BUSY_MAX: Duration = Duration::from_millis(1);
 
-/// See the module.
+/// Submits operations and dispatches completions for one ring.
 pub(super) struct Driver {
     ring: Ring,
     event: AsyncFd<OwnedFd>,
     node: Arc<Node>,
-    /// The time until the next look, whatever the event says.
+    /// Triggers the next turn independently of the eventfd.
     pause: Option<Pin<Box<Sleep>>>,
-    /// Since when one turn has followed the other.
+    /// The start of the current run of consecutive turns.
     busy_since: Option<Instant>,
-    /// Ends when the runtime has looked at epoll. A task of its own, since connections wake the driver before that.
+    /// Completes once the runtime has polled epoll. It is a separate task because connections wake the driver earlier.
     yielding: Option<JoinHandle<()>>,
 }
 
 impl Driver {
-    /// Drives `ring`, whose news `event` tells.
+    /// Creates a driver for `ring`, whose completions are signalled on `event`.
     pub(super) fn new(ring: Ring, event: AsyncFd<OwnedFd>, node: Arc<Node>) -> Self {
         Driver {
             ring,
@@ -51,7 +51,7 @@ impl Driver {
         }
     }
 
-    /// The event is never read: each signal is an edge of its own, and only edges count here.
+    /// Returns whether the eventfd has fired. It is never read, because each signal produces a new edge.
     fn hear(&self, task: &mut Context<'_>) -> bool {
         let mut has_heard = false;
         while let Poll::Ready(Ok(mut event)) = self.event.poll_read_ready(task) {
@@ -61,7 +61,7 @@ impl Driver {
         has_heard
     }
 
-    /// Ready unless the connections that epoll serves are to have their turn first.
+    /// Returns `Pending` while the driver yields to the connections that use epoll.
     fn poll_fairness(&mut self, task: &mut Context<'_>) -> Poll<()> {
         if self
             .busy_since
@@ -71,14 +71,14 @@ impl Driver {
             self.yielding = Some(actix_rt::spawn(yield_now()));
         }
         if let Some(yielding) = &mut self.yielding {
-            // It fails only when the thread ends.
+            // This can only fail during shutdown.
             let _ = ready!(Pin::new(yielding).poll(task));
             self.yielding = None;
         }
         Poll::Ready(())
     }
 
-    /// Whether the event is held back as DEBUG IO-URING-DELAY says.
+    /// Returns whether DEBUG IO-URING-DELAY is delaying this wake-up.
     fn is_held_back(&mut self, has_heard: bool, task: &mut Context<'_>) -> bool {
         if is_left() {
             return false;
@@ -98,7 +98,7 @@ impl Driver {
     }
 }
 
-/// Wakes `task` once after `pause`, if what is returned is kept until then.
+/// Returns a timer that wakes `task` once, unless it is dropped first.
 fn wake_after(pause: Duration, task: &mut Context<'_>) -> Option<Pin<Box<Sleep>>> {
     let mut sleeping = Box::pin(sleep(pause));
     match sleeping.as_mut().poll(task) {
@@ -112,7 +112,7 @@ impl Future for Driver {
 
     fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<()> {
         ready!(self.poll_fairness(task));
-        // Before the turn, or news that comes meanwhile would be missed.
+        // Clear the readiness before the turn, or a signal during it would be lost.
         let has_heard = self.hear(task);
         if self.is_held_back(has_heard, task) {
             return Poll::Pending;

@@ -1,17 +1,17 @@
-//! The io_uring transport: clients are served by it instead of epoll. One ring a thread. Clients' bytes are received without
-//! being asked for each time, into buffers that all share; what the connections of a turn of the event loop have to send is
-//! handed over in one call. Long values are not copied in between: they are read, and the longest written, by calls of their own.
+//! The io_uring transport, with one ring per thread. Multishot receives fill a pool of buffers shared by all
+//! connections, and the sends of one event loop iteration are submitted in one system call. To avoid copies, large
+//! values are read, and the largest written, with direct system calls.
 //!
 //! ```text
-//!   kernel ──event──▶ driver.rs ──wakes──▶ connections ──▶ socket.rs ──bytes to send, end of receiving──┐
-//!                        ▲   turn: hand over, see what is done                                          │
-//!                        └──────────────────────────────────── woken behind the connections ◀───────────┘
-//!   queues.rs   what the kernel is asked, and what it has done        buffers.rs   what it receives into
-//!   outgoing.rs what it sends from
-//!   wakeups.rs  whether the kernel wakes a sleeping thread in time; if not, the thread goes on by epoll
+//!   kernel ──eventfd──▶ driver.rs ──wakes──▶ connections ──▶ socket.rs ──sends, cancellations──┐
+//!                          ▲   turn: submit, then reap completions                             │
+//!                          └─────────────────────────────── woken after the connections ◀──────┘
+//!   queues.rs   submission and completion queues        buffers.rs   receive buffers
+//!   outgoing.rs send buffers
+//!   wakeups.rs  monitors wake-up latency and falls back to epoll if it is too high
 //! ```
 //!
-//! Architecture invariant: `unsafe` stays in `queues` and `buffers`; no client can make either unsound.
+//! Architecture invariant: `unsafe` stays in `queues`, `buffers` and `direct`; no client can make them unsound.
 
 mod buffers;
 mod direct;
@@ -46,15 +46,15 @@ use self::wakeups::Watched;
 pub use self::wakeups::watch;
 use crate::actors::shard::handle::prefetch_first_keys;
 
-/// Bytes that a connection may hand over before those before them have left.
+/// Bytes that a connection may buffer in the ring before earlier ones are sent.
 const OUT_MAX: usize = 64 * 1024;
-/// Reads of a connection that it has not looked at, after which receiving is stopped until it has.
+/// Unconsumed reads after which receiving is suspended for a connection.
 const INBOX_MAX: usize = 16;
-/// Buffers for bytes to be sent that are kept, and the size beyond which one is not.
+/// The number of send buffers kept for reuse, and the maximum size of each.
 const SPARES: usize = 128;
 const SPARE_BYTES: usize = 16 * 1024;
-/// Connections of a thread that are served by epoll beside the ring, unless `io-uring yes` asks for the ring: a single one that
-/// sends wakes the event loop once so, and twice through the ring.
+/// Connections per thread that use epoll even though there is a ring, unless `io-uring yes` is set. A single active
+/// client wakes the event loop once per request with epoll, but twice with io_uring.
 const PLACES_BESIDE: usize = 2;
 
 thread_local! {
@@ -63,7 +63,7 @@ thread_local! {
     static FREE_PLACES: Cell<usize> = const { Cell::new(0) };
 }
 
-/// The ring of a thread; see the module.
+/// A handle to the current thread's ring.
 #[derive(Clone)]
 pub(super) struct Ring(Rc<RefCell<State>>);
 
@@ -71,29 +71,29 @@ struct State {
     queues: Queues,
     slots: Vec<Option<Slot>>,
     free: Vec<u32>,
-    /// Numbers of the slots with something to ask for.
+    /// The slots that have operations to submit.
     dirty: Vec<u32>,
-    /// There were not enough buffers.
+    /// Whether the receive buffers have run out.
     is_starved: bool,
     spare: Vec<Vec<u8>>,
     done: Vec<Done>,
-    /// Numbers of the slots that have received something in this turn.
+    /// The slots that have received data in this turn.
     fed: Vec<u32>,
     /// Wakes the driver.
     driver: Option<Waker>,
 }
 
-/// Whether a socket is polled.
+/// The state of a readiness poll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Polled {
     Off,
-    /// From the next turn on.
+    /// To be submitted in the next turn.
     Wanted,
     On,
 }
 
 impl Polled {
-    /// Polled from the next turn on, unless it is already.
+    /// Requests a poll, unless one is already requested or active.
     fn or_wanted(self) -> Self {
         match self {
             Polled::Off => Polled::Wanted,
@@ -102,32 +102,32 @@ impl Polled {
     }
 }
 
-/// One connection.
+/// The ring's state for one connection.
 struct Slot {
     fd: OwnedFd,
     /// Wakes the connection.
     waker: Option<Waker>,
     inbox: VecDeque<Piece>,
-    /// No more will come, for this reason (or because the peer has closed).
+    /// Set when receiving has ended: `Ok` for EOF, or the `errno`.
     end: Option<Result<(), i32>>,
     receive: Receive,
-    /// Wants to receive.
+    /// Whether the connection wants a receive to be active.
     listens: bool,
     watch: Watch,
     out: Outgoing,
     is_sending: bool,
-    /// Nothing can be sent any more, for this reason.
+    /// The `errno` of a failed send. Nothing can be sent afterwards.
     broken: Option<i32>,
-    /// Wants to know when something has left.
+    /// Whether to wake the connection when a send completes.
     wants_to_send: bool,
-    /// So many reads are made without the ring.
+    /// The remaining number of reads that bypass the ring.
     direct_reads: u8,
-    /// For them; they wait until it is off.
+    /// The readiness poll for direct reads, which wait until it is `Off`.
     readable: Polled,
-    /// For writing without the ring.
+    /// The readiness poll for direct writes.
     writable: Polled,
     is_dirty: bool,
-    /// The connection is over; the descriptor is closed once the kernel has done with it.
+    /// Whether the socket was dropped. The descriptor is closed once its operations have completed.
     is_left: bool,
 }
 
@@ -135,11 +135,11 @@ struct Slot {
 enum Receive {
     Off,
     On,
-    /// Still on, and to be stopped.
+    /// Still active, with a cancellation pending.
     Stopping,
 }
 
-/// For the end of the connection.
+/// The state of the poll for a hangup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Watch {
     New,
@@ -147,12 +147,12 @@ enum Watch {
     Over,
 }
 
-/// Bytes that one read has brought.
+/// The bytes from one receive.
 #[derive(Debug)]
 pub(super) enum Piece {
-    /// In a buffer that all connections share.
+    /// In a buffer of the shared pool.
     Lent(Lent),
-    /// In memory of the connection's own: it has not looked at them for long.
+    /// Copied out of the pool because the connection did not consume them in time.
     Own(Vec<u8>),
 }
 
@@ -167,10 +167,10 @@ impl Deref for Piece {
     }
 }
 
-/// Makes the ring of this thread and starts its driver; `watched` is how its wake-ups are watched.
+/// Creates this thread's ring and starts its driver and wake-up monitor.
 ///
 /// # Errors
-/// The kernel does not grant it.
+/// Fails if the kernel does not support or permit io_uring.
 pub fn start(node: Arc<Node>, watched: Watched) -> io::Result<()> {
     let queues = Queues::new()?;
     let news = queues.news()?;
@@ -183,7 +183,7 @@ pub fn start(node: Arc<Node>, watched: Watched) -> io::Result<()> {
     watched.listen()
 }
 
-/// The connections of this thread go on by epoll, each as soon as the kernel has done what it was asked for it.
+/// Switches this thread to epoll. Each connection moves once its pending operations have completed.
 fn leave() {
     let Some(ring) = HERE.take() else { return };
     IS_LEFT.set(true);
@@ -196,30 +196,30 @@ fn leave() {
     }
 }
 
-/// Whether [`leave`] was called on this thread.
+/// Returns whether [`disable`] was called on this thread.
 #[inline]
 pub(super) fn is_left() -> bool {
     IS_LEFT.get()
 }
 
-/// The ring of this thread, if it has one.
+/// Returns this thread's ring, if any.
 fn here() -> Option<Ring> {
     HERE.with_borrow(Clone::clone)
 }
 
-/// The ring of this thread, if the next client is to be served by it.
+/// Returns this thread's ring if the next client should use it.
 pub(super) fn for_next_client() -> Option<Ring> {
     here().filter(|_| FREE_PLACES.get() == 0)
 }
 
-/// Held by a connection that is served by epoll beside the ring of its thread.
+/// Counts a connection against [`EPOLL_QUOTA`].
 pub(super) struct EpollRegistration {
-    /// It counts for this thread.
+    /// The quota is thread-local.
     _not_send: PhantomData<*const ()>,
 }
 
 impl EpollRegistration {
-    /// None where all are taken, or there is no ring.
+    /// Returns `None` if the quota is used up or the thread has no ring.
     pub(super) fn take() -> Option<Self> {
         let free = FREE_PLACES.get().checked_sub(1)?;
         FREE_PLACES.set(free);
@@ -236,7 +236,7 @@ impl Drop for EpollRegistration {
 }
 
 impl Ring {
-    /// A connection over the socket `fd`.
+    /// Adds a socket to the ring.
     pub(super) fn adopt(self, fd: OwnedFd) -> RingSocket {
         let number = self.0.borrow_mut().add(fd);
         RingSocket::new(self, number)
@@ -258,7 +258,7 @@ impl State {
         }
     }
 
-    /// Whether there is no connection.
+    /// Returns whether the ring has no connections.
     fn is_unused(&self) -> bool {
         self.slots.iter().all(Option::is_none)
     }
@@ -294,13 +294,13 @@ impl State {
         }
     }
 
-    /// The slot `number`. Its owner, and the kernel, know it only while it is there.
+    /// Returns a slot. Its socket and the kernel refer to an index only while the slot exists.
     fn slot(&mut self, number: u32) -> &mut Slot {
         let slot = self.slots[number as usize].as_mut();
         slot.expect("a number is forgotten before its slot")
     }
 
-    /// There is something to ask for `number`; the driver will do so when the connections that are ready have had their turn.
+    /// Marks a slot as having operations to submit. The driver submits them after all ready connections have run.
     fn mark(&mut self, number: u32) {
         let slot = self.slot(number);
         if std::mem::replace(&mut slot.is_dirty, true) {
@@ -314,13 +314,12 @@ impl State {
         }
     }
 
-    /// One round: hands over what connections ask for, sees what is done, wakes those concerned. Says whether there is more to
-    /// do, or may be once they have had their turn.
+    /// Submits operations, reaps completions and wakes their connections. Returns whether another turn may be needed.
     fn turn(&mut self) -> io::Result<bool> {
         self.queues.signal(false);
         let has_woken = self.hand_over();
         self.queues.signal(true);
-        // What was done before the signal was on again is seen now or never.
+        // Completions that arrived while the eventfd was disabled are never signalled, so check for them now.
         Ok(has_woken? || self.queues.is_busy() || !self.dirty.is_empty())
     }
 
@@ -357,7 +356,7 @@ impl State {
         entered.map(|()| has_woken)
     }
 
-    /// Prefetches what the connections are about to look up while they are woken: together, or each would wait alone.
+    /// Prefetches the first keys of all woken connections together, so that their cache misses overlap.
     fn prefetch_first_keys(&mut self) {
         let State { fed, slots, .. } = self;
         let first = |number: &u32| slots[*number as usize].as_ref()?.first();
@@ -367,7 +366,7 @@ impl State {
         fed.clear();
     }
 
-    /// Turns what connections want into requests.
+    /// Queues the operations that the dirty slots need.
     fn ask(&mut self) {
         let mut dirty = std::mem::take(&mut self.dirty);
         for number in dirty.drain(..) {
@@ -405,11 +404,11 @@ impl State {
             }
             self.close_if_done(number);
         }
-        // Nothing has become dirty meanwhile; the vector is kept for its memory.
+        // No slot has become dirty in the meantime; reuse the allocation.
         self.dirty = dirty;
     }
 
-    /// Closes the descriptor of a connection that is over, once the kernel has nothing more to do with it.
+    /// Closes the descriptor of a dropped socket once it has no pending operations.
     fn close_if_done(&mut self, number: u32) {
         let slot = self.slot(number);
         let is_polled = slot.readable == Polled::On || slot.writable == Polled::On;
@@ -443,12 +442,12 @@ impl State {
             }
             Ok(_) => slot.end = Some(Ok(())),
             Err(error) => match error.raw_os_error() {
-                // All buffers are in use. If there may be no more, the next turn sees whether they have come back. Who has
-                // some to look at needs no others.
+                // All buffers are in use. If the pool cannot grow, the next turn reclaims them. A connection with
+                // unconsumed data needs no new buffer yet.
                 Some(libc::ENOBUFS) if slot.inbox.is_empty() => {
                     self.is_starved |= !self.queues.grow();
                 }
-                // We have stopped it, or it will go better the next time.
+                // Cancelled by this thread, or transient.
                 Some(libc::ENOBUFS | libc::ECANCELED | libc::EINTR | libc::EAGAIN) => {}
                 code => slot.end = Some(Err(code.unwrap_or(libc::EIO))),
             },
@@ -456,7 +455,7 @@ impl State {
         self.slot(number).wake()
     }
 
-    /// What has come before is received, and then the end: to ask anew finds it for sure.
+    /// Handles a hangup by restarting the receive, which reliably delivers the remaining data and then EOF.
     fn hung_up(&mut self, number: u32) -> bool {
         let slot = self.slot(number);
         slot.watch = Watch::Over;
@@ -482,7 +481,7 @@ impl State {
         slot.wake()
     }
 
-    /// Buffers that connections have not looked at although they have had their turn: their bytes are put aside.
+    /// Returns unconsumed buffers to the pool by copying their contents.
     fn clear_inboxes(&mut self) {
         for slot in self.slots.iter_mut().flatten() {
             for piece in &mut slot.inbox {
@@ -501,7 +500,7 @@ impl State {
         slot.is_sending = false;
         match outcome {
             Ok(()) if !out.is_empty() && !slot.is_left => {
-                // The rest follows with the next turn.
+                // The rest is submitted in the next turn.
                 queues.send(number, slot.fd.as_fd(), out, true);
                 slot.is_sending = true;
                 return false;
@@ -523,7 +522,7 @@ impl State {
         is_awaited && slot.wake()
     }
 
-    /// Keeps the memory of bytes that have left.
+    /// Keeps a send buffer for reuse.
     fn keep(&mut self, out: Outgoing) {
         let bytes = out.into_spare();
         if self.spare.len() < SPARES && (1..=SPARE_BYTES).contains(&bytes.capacity()) {
@@ -533,16 +532,16 @@ impl State {
 }
 
 impl Drop for State {
-    /// The thread ends: what is ready to leave still does.
+    /// Submits the remaining output when the thread exits.
     fn drop(&mut self) {
         self.ask();
-        // There is nobody left to tell.
+        // An error cannot be reported to any connection at this point.
         let _ = self.queues.enter();
     }
 }
 
 impl Slot {
-    /// Whether more may be received.
+    /// Returns whether the connection has seen neither EOF nor an error.
     fn is_whole(&self) -> bool {
         self.broken.is_none() && self.end.is_none()
     }
@@ -565,7 +564,7 @@ impl Slot {
         }
     }
 
-    /// The bytes that its owner will take first.
+    /// Returns the first unconsumed bytes.
     fn first(&self) -> Option<&[u8]> {
         self.inbox.front().map(Deref::deref)
     }

@@ -1,19 +1,19 @@
-//! What a connection has handed to the ring to be sent.
+//! The output that a connection has queued in the ring.
 
 use almandine_storage::Shared;
 
-/// Copied bytes, and at most one long value among them that stays where it is.
+/// Copied bytes, with at most one large value spliced in by reference.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     bytes: Vec<u8>,
-    /// The value, and before which of the bytes it stands.
+    /// The value and its position in `bytes`.
     value: Option<(usize, Shared)>,
-    /// Bytes of both that have left.
+    /// The number of bytes sent, including those of the value.
     sent: usize,
 }
 
 impl Outgoing {
-    /// Nothing, with the memory of `empty`.
+    /// Creates an empty buffer that reuses the allocation of `empty`.
     pub(super) fn reusing(empty: Vec<u8>) -> Self {
         debug_assert!(empty.is_empty());
         Outgoing {
@@ -22,24 +22,24 @@ impl Outgoing {
         }
     }
 
-    /// Its memory, emptied.
+    /// Returns the cleared allocation.
     pub(super) fn into_spare(mut self) -> Vec<u8> {
         self.bytes.clear();
         self.bytes
     }
 
-    /// Whether it has memory of its own.
+    /// Returns whether the buffer has an allocation.
     pub(super) fn has_memory(&self) -> bool {
         self.bytes.capacity() > 0
     }
 
-    /// Bytes that have not left.
+    /// Returns the number of unsent bytes.
     pub(super) fn len(&self) -> usize {
         let value = self.value.as_ref().map_or(0, |(_, value)| value.len());
         self.bytes.len() + value - self.sent
     }
 
-    /// Bytes that it holds a copy of.
+    /// Returns the number of copied bytes, which excludes the value.
     pub(super) fn copied(&self) -> usize {
         self.bytes.len()
     }
@@ -56,13 +56,13 @@ impl Outgoing {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Appends `value` without a copy. It has none yet.
+    /// Appends `value` without copying it. No value may be attached yet.
     pub(super) fn attach(&mut self, value: Shared) {
         debug_assert!(!self.has_value());
         self.value = Some((self.bytes.len(), value));
     }
 
-    /// What has not left, in order; without a value all is in the first part.
+    /// Returns the unsent bytes in order. Without a value, they are all in the first slice.
     pub(super) fn parts(&self) -> [&[u8]; 3] {
         let Some((at, value)) = &self.value else {
             return [&self.bytes[self.sent..], &[], &[]];
@@ -75,7 +75,7 @@ impl Outgoing {
         })
     }
 
-    /// So many more bytes have left, no more than there are.
+    /// Marks `count` bytes as sent. `count` must not exceed the unsent length.
     pub(super) fn advance(&mut self, count: usize) {
         self.sent += count;
         if self.is_empty() {

@@ -1,5 +1,5 @@
-//! Whether this kernel serves clients by io_uring as well as by epoll. Containers often forbid it, kernels before 6.1 lack a
-//! part of it, and some wake a sleeping thread late or never.
+//! Checks at startup that io_uring works as well as epoll. Containers often forbid it, kernels before 6.1 lack required
+//! features, and some kernels wake a sleeping thread late or never.
 
 use std::fmt;
 use std::io::{self, ErrorKind, Write};
@@ -12,22 +12,22 @@ use std::time::{Duration, Instant};
 use super::outgoing::Outgoing;
 use super::queues::{Done, Queues};
 
-/// Rounds in which bytes must have made their way from one end of a socket to the other.
+/// The number of submit-and-reap rounds within which the test I/O must complete.
 const ROUNDS: usize = 100;
-/// A sleeping thread hears of bytes within this time, at the best of so many attempts: other processes may hold its processor.
+/// The limit on wake-up latency. The best of several attempts counts, because other processes may occupy the CPU.
 pub(super) const PROMPT: Duration = Duration::from_millis(4);
 const ATTEMPTS: usize = 8;
-/// How long a wake-up is waited for.
+/// How long to wait for a wake-up.
 const PATIENCE: Duration = Duration::from_millis(100);
-/// The time in which a thread falls asleep.
+/// The time allowed for the probing thread to fall asleep.
 const NAP: Duration = Duration::from_micros(200);
 
-/// Why clients are not served by io_uring.
+/// The reason that io_uring cannot be used.
 #[derive(Debug)]
 pub enum Unfit {
-    /// The kernel lacks it or forbids it.
+    /// The kernel does not support or permit it.
     Refused(io::Error),
-    /// A sleeping thread hears of bytes only so much later, or not at all while it was waited for.
+    /// Wake-ups take this long, or time out.
     Late(Duration),
 }
 
@@ -50,15 +50,15 @@ impl fmt::Display for Unfit {
     }
 }
 
-/// Receives and sends a few bytes, awake and asleep.
+/// Tests receiving, sending and the wake-up latency.
 ///
 /// # Errors
-/// What the kernel has refused, or how late it is.
+/// Fails if io_uring is unavailable or wake-ups are too slow.
 pub fn probe() -> Result<(), Unfit> {
     probe_with(Duration::ZERO)
 }
 
-/// As [`probe`], on a kernel whose wake-ups are later by `delay`.
+/// Like [`probe`], but adds `delay` to each wake-up.
 pub(super) fn probe_with(delay: Duration) -> Result<(), Unfit> {
     let mut queues = Queues::new()?;
     let (mut near, far) = UnixStream::pair()?;
@@ -92,7 +92,7 @@ pub(super) fn probe_with(delay: Duration) -> Result<(), Unfit> {
     Err(Unfit::Refused(ErrorKind::Unsupported.into()))
 }
 
-/// How long it takes at best until the current thread, asleep, hears of bytes that another one has written.
+/// Measures the lowest latency from another thread's write to this thread's wake-up.
 fn best_wake_up(
     queues: &mut Queues,
     mut near: UnixStream,
@@ -113,7 +113,7 @@ fn best_wake_up(
     })?;
     let mut best = PATIENCE;
     for _ in 0..ATTEMPTS {
-        // What was signalled before is no wake-up.
+        // Discard earlier signals.
         queues.wait(Duration::ZERO)?;
         if order.send(()).is_err() {
             break;
@@ -137,7 +137,7 @@ fn best_wake_up(
     Ok(best)
 }
 
-/// Takes what has come; from then on more may come.
+/// Returns whether data has arrived, and resubmits the receive if it has ended.
 fn has_received(queues: &mut Queues, far: &UnixStream) -> io::Result<bool> {
     let (mut done, mut has_come) = (Vec::new(), false);
     queues.reap(&mut done);

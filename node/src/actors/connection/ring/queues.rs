@@ -1,4 +1,4 @@
-//! The two queues shared with the kernel: what it is asked to do, and what it has done.
+//! A safe wrapper around the io_uring submission and completion queues.
 #![expect(
     unsafe_code,
     reason = "requests that outlive the call that makes them have no safe form"
@@ -18,38 +18,38 @@ use tokio::io::unix::AsyncFd;
 use super::buffers::{Buffers, GROUP, Lent};
 use super::outgoing::Outgoing;
 
-/// Requests that may be made before they are handed over.
+/// The size of the submission queue.
 const ENTRIES: u32 = 1024;
-/// Completions that may wait to be seen; the kernel keeps those beyond.
+/// The size of the completion queue. The kernel buffers any overflow.
 const COMPLETIONS: u32 = 4 * ENTRIES;
-/// For `enter`: run the work that completions wait for, too.
+/// `IORING_ENTER_GETEVENTS`: also runs the pending task work that produces completions.
 const GET_EVENTS: u32 = 1;
-/// Marks completions that nobody waits for.
+/// The user data of operations whose completions are ignored.
 const NOBODY: u64 = u64::MAX;
-/// How long the end of the queues waits for that of the requests in them, nanoseconds.
+/// How long `drop` waits for pending operations to be cancelled.
 const PARTING: u32 = 100_000_000;
 
-/// See the module. A connection is named by its number; it receives, and it sends one buffer at a time.
+/// The queues of one ring. A connection is identified by its slot index and has at most one send in flight.
 pub(super) struct Queues {
     uring: IoUring,
     buffers: Rc<Buffers>,
-    /// Signalled when there is something to see.
+    /// The eventfd that signals completions.
     event: OwnedFd,
-    /// What is being sent, by number. Untouched until it is done with.
+    /// The buffers of in-flight sends, by slot index. They must not be touched before their completion.
     sending: Vec<Option<Sending>>,
-    /// Requests for which there was no room yet.
+    /// Entries that did not fit in the submission queue.
     backlog: VecDeque<squeue::Entry>,
-    /// Requests that have not ended.
+    /// The number of operations that have not completed.
     open: usize,
 }
 
 struct Sending {
     out: Outgoing,
-    /// Where its parts are, if it has several.
+    /// The `sendmsg` argument, for a vectored send.
     _message: Option<Box<Message>>,
 }
 
-/// The argument of `sendmsg`. It points into itself, so it stays in its box.
+/// The argument of `sendmsg`. It is self-referential, so it must stay boxed.
 struct Message {
     header: libc::msghdr,
     parts: [libc::iovec; 3],
@@ -58,7 +58,7 @@ struct Message {
 impl Message {
     fn of(parts: [&[u8]; 3]) -> Box<Self> {
         let mut message = Box::new(Message {
-            // SAFETY: all zeros are a header without address, parts and control data.
+            // SAFETY: an all-zero `msghdr` is valid: no address, iovecs or control data.
             header: unsafe { std::mem::zeroed() },
             parts: parts.map(|part| libc::iovec {
                 iov_base: part.as_ptr().cast_mut().cast(),
@@ -71,29 +71,29 @@ impl Message {
     }
 }
 
-/// Something is done.
+/// A completed operation.
 pub(super) enum Done {
-    /// Bytes have come, or none will: an empty buffer is the end.
+    /// A receive has produced data, an error, or EOF (an empty buffer).
     Received {
         number: u32,
         outcome: io::Result<Option<Lent>>,
-        /// More will come without being asked for.
+        /// Whether the multishot receive is still active.
         goes_on: bool,
     },
-    /// The peer has hung up, or [`Queues::stop_watching`] was asked for.
+    /// The peer has hung up, or [`Queues::stop_watching`] was called.
     HungUp { number: u32 },
-    /// The socket may be read or written without the ring, or [`Queues::stop_polling`] was asked for.
+    /// The socket is ready for a direct read or write, or [`Queues::stop_polling`] was called.
     Ready(u32, Side),
-    /// Bytes have left.
+    /// A send has completed.
     Sent {
         number: u32,
-        /// What is left.
+        /// The unsent remainder.
         out: Outgoing,
         outcome: io::Result<()>,
     },
 }
 
-/// What a socket is polled for.
+/// The readiness that a poll waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
     Read,
@@ -109,11 +109,11 @@ enum Kind {
     Writable,
 }
 
-/// Bits of a completion's mark that hold its kind.
+/// The number of low bits of the user data that hold the operation's kind.
 const KIND_BITS: u32 = 3;
 
 impl Kind {
-    /// By number.
+    /// Indexed by discriminant.
     const ALL: [Kind; 5] = [
         Kind::Receive,
         Kind::Send,
@@ -122,7 +122,7 @@ impl Kind {
         Kind::Writable,
     ];
 
-    /// The mark of a request of this kind for the connection `number`.
+    /// Returns the user data for an operation of this kind on slot `index`.
     fn of(self, number: u32) -> u64 {
         (u64::from(number) << KIND_BITS) | self as u64
     }
@@ -133,12 +133,13 @@ impl Kind {
 }
 
 impl Queues {
-    /// New queues.
+    /// Creates a ring.
     ///
-    /// Not with `IORING_SETUP_DEFER_TASKRUN`: since August 2026 kernels signal the event 8 to 24 ms late with it, some never.
+    /// `IORING_SETUP_DEFER_TASKRUN` is not used: with it, kernels since August 2026 signal the eventfd 8 to 24 ms late,
+    /// or never.
     ///
     /// # Errors
-    /// The kernel is too old for what is needed, or does not permit it.
+    /// Fails if the kernel is too old or does not permit io_uring.
     pub(super) fn new() -> io::Result<Self> {
         let uring = IoUring::builder()
             .setup_clamp()
@@ -148,7 +149,7 @@ impl Queues {
             .setup_coop_taskrun()
             .setup_taskrun_flag()
             .build(ENTRIES)?;
-        // SAFETY: takes no pointers; a descriptor that is returned is ours.
+        // SAFETY: `eventfd` takes no pointers and returns a descriptor that has no other owner.
         let event = unsafe {
             let event = libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK);
             if event < 0 {
@@ -157,7 +158,7 @@ impl Queues {
             OwnedFd::from_raw_fd(event)
         };
         uring.submitter().register_eventfd(event.as_raw_fd())?;
-        // SAFETY: `drop` below sees to it that the requests end first; nothing was asked for yet.
+        // SAFETY: no operation is pending yet, and `drop` frees the buffers only after all operations have ended.
         let buffers = unsafe { Buffers::new(&uring.submitter())? };
         Ok(Queues {
             uring,
@@ -169,10 +170,10 @@ impl Queues {
         })
     }
 
-    /// Tells the event loop of the current thread when there is something to see.
+    /// Registers the eventfd with the current thread's reactor.
     ///
     /// # Errors
-    /// No room for it.
+    /// Fails if the descriptor cannot be duplicated or registered.
     pub(super) fn news(&self) -> io::Result<AsyncFd<OwnedFd>> {
         let event = self.event.try_clone()?;
         // SAFETY: an owned descriptor is valid and the same until it is dropped.
@@ -180,8 +181,8 @@ impl Queues {
         Ok(news?)
     }
 
-    /// Whether the event is signalled. It need not be while the queues are looked at: a signal costs a wake-up of the event
-    /// loop. Whoever switches it on again looks once more afterwards.
+    /// Enables or disables the eventfd. Disabling it while the queues are processed saves a wake-up. The caller must
+    /// check the queues once more after enabling it.
     pub(super) fn signal(&mut self, is_on: bool) {
         let completions = self.uring.completion();
         match is_on {
@@ -190,7 +191,7 @@ impl Queues {
         }
     }
 
-    /// Waits for the event on the current thread; false = nothing has come in time.
+    /// Blocks until the eventfd fires. Returns `false` on timeout.
     pub(super) fn wait(&self, patience: Duration) -> io::Result<bool> {
         let deadline = Instant::now() + patience;
         loop {
@@ -206,7 +207,7 @@ impl Queues {
                 0 => return Ok(false),
                 1 => {
                     let mut count = [0_u8; 8];
-                    // SAFETY: an event is read as 8 bytes; if another thread had read it, the call would not block.
+                    // SAFETY: `count` holds the 8 bytes of an eventfd read. The descriptor is non-blocking.
                     unsafe { libc::read(self.event.as_raw_fd(), count.as_mut_ptr().cast(), 8) };
                     return Ok(true);
                 }
@@ -220,19 +221,20 @@ impl Queues {
         }
     }
 
-    /// Offers one more buffer; false = there may be no more.
+    /// Adds a receive buffer. Returns `false` if the pool may not grow.
     pub(super) fn grow(&self) -> bool {
         self.buffers.grow()
     }
 
-    /// Asks for all bytes that come through `fd` from now on.
+    /// Queues a multishot receive on `fd`.
     pub(super) fn receive(&mut self, number: u32, fd: BorrowedFd<'_>) {
         let entry = opcode::RecvMulti::new(Fd(fd.as_raw_fd()), GROUP).build();
         self.push(entry.user_data(Kind::Receive.of(number)));
         self.open += 1;
     }
 
-    /// Asks that `out` be sent. Nothing else is being sent for `number`. Unless it `waits`, this ends at once with what fits.
+    /// Queues a send. No other send may be in flight for `index`. Unless `waits` is set, it completes immediately with
+    /// as much as fits.
     pub(super) fn send(&mut self, number: u32, fd: BorrowedFd<'_>, out: Outgoing, waits: bool) {
         let place = number as usize;
         if self.sending.len() <= place {
@@ -253,7 +255,7 @@ impl Queues {
                 .flags(flags)
                 .build(),
         };
-        // The bytes stay where they are until the completion is seen.
+        // Keep the buffers alive and in place until the completion is reaped.
         self.sending[place] = Some(Sending {
             out,
             _message: message,
@@ -262,20 +264,20 @@ impl Queues {
         self.open += 1;
     }
 
-    /// Asks to be told once when the peer has hung up. To receive is not enough: kernels (6.18) now and then lose an
-    /// end that comes together with the bytes before it, as a storm of connections shows.
+    /// Queues a one-shot poll for a hangup. The receive is not enough: under heavy connection churn, Linux 6.18
+    /// occasionally loses an EOF that arrives together with data.
     pub(super) fn watch(&mut self, number: u32, fd: BorrowedFd<'_>) {
         let entry = opcode::PollAdd::new(Fd(fd.as_raw_fd()), libc::POLLRDHUP as u32).build();
         self.push(entry.user_data(Kind::Watch.of(number)));
         self.open += 1;
     }
 
-    /// Asks for the end of [`Queues::watch`].
+    /// Cancels [`Queues::watch`].
     pub(super) fn stop_watching(&mut self, number: u32) {
         self.cancel(Kind::Watch.of(number));
     }
 
-    /// Asks to be told once when the socket may be read or written.
+    /// Queues a one-shot poll for readability or writability.
     pub(super) fn poll(&mut self, number: u32, fd: BorrowedFd<'_>, side: Side) {
         let (events, kind) = match side {
             Side::Read => (libc::POLLIN | libc::POLLRDHUP, Kind::Readable),
@@ -286,7 +288,7 @@ impl Queues {
         self.open += 1;
     }
 
-    /// Asks for the end of [`Queues::poll`].
+    /// Cancels [`Queues::poll`].
     pub(super) fn stop_polling(&mut self, number: u32, side: Side) {
         self.cancel(match side {
             Side::Read => Kind::Readable.of(number),
@@ -294,12 +296,12 @@ impl Queues {
         });
     }
 
-    /// Asks for the end of receiving. It is over with the next `Received` that does not go on.
+    /// Cancels the receive. It ends with the next `Received` in which `has_more` is false.
     pub(super) fn stop_receiving(&mut self, number: u32) {
         self.cancel(Kind::Receive.of(number));
     }
 
-    /// Asks for the end of sending. It is over with the next `Sent`.
+    /// Cancels the send. It ends with the next `Sent`.
     pub(super) fn stop_sending(&mut self, number: u32) {
         self.cancel(Kind::Send.of(number));
     }
@@ -316,16 +318,16 @@ impl Queues {
     }
 
     fn try_push(&mut self, entry: &squeue::Entry) -> bool {
-        // SAFETY: what `entry` points to is owned by `self.sending`, until the completion or for ever.
+        // SAFETY: the memory that `entry` points to is owned by `self.sending` until the completion, or else leaked.
         unsafe { self.uring.submission().push(entry) }.is_ok()
     }
 
-    /// Whether there is something to hand over or to see.
+    /// Returns whether there is anything to submit or reap.
     pub(super) fn is_busy(&mut self) -> bool {
         self.has_work() || !self.uring.completion().is_empty()
     }
 
-    /// Whether there is something to hand over, or the kernel has put something off until [`Queues::enter`].
+    /// Returns whether [`Queues::enter`] is needed, to submit entries or run deferred kernel work.
     pub(super) fn has_work(&mut self) -> bool {
         let submission = self.uring.submission();
         !submission.is_empty()
@@ -334,10 +336,10 @@ impl Queues {
             || !self.backlog.is_empty()
     }
 
-    /// Hands over all requests, and does what was put off.
+    /// Submits all entries and runs deferred kernel work.
     ///
     /// # Errors
-    /// The kernel has taken none; if there is too much that nobody has seen yet, it will once that is seen.
+    /// Fails if the kernel accepts no entries. After a completion queue overflow, reap and try again.
     pub(super) fn enter(&mut self) -> io::Result<()> {
         loop {
             let count = self.uring.submission().len() as u32;
@@ -358,7 +360,7 @@ impl Queues {
         }
     }
 
-    /// Appends what is done to `done`.
+    /// Appends all available completions to `done`.
     pub(super) fn reap(&mut self, done: &mut Vec<Done>) {
         let Queues {
             uring,
@@ -395,7 +397,7 @@ impl Queues {
                 Kind::Receive => {
                     let length = *outcome.as_ref().unwrap_or(&0);
                     let lent = cqueue::buffer_select(completion.flags()).map(|buffer| {
-                        // SAFETY: this completion names it, and each completion is seen once.
+                        // SAFETY: the buffer ID comes from this completion, and each completion is reaped once.
                         unsafe { buffers.lend(buffer, length) }
                     });
                     Done::Received {
@@ -411,7 +413,7 @@ impl Queues {
 
 impl Drop for Queues {
     fn drop(&mut self) {
-        // What nobody will see the end of: replies of the last turn leave, as far as they can.
+        // Send the replies of the last turn, on a best-effort basis.
         let _ = self.enter();
         let mut done = Vec::new();
         self.reap(&mut done);
@@ -426,7 +428,7 @@ impl Drop for Queues {
         }
         drop(done);
         if self.open > 0 {
-            // The kernel may still read and write: then the memory is its own.
+            // The kernel may still access this memory, so leak it.
             std::mem::forget(self.buffers.clone());
             std::mem::forget(std::mem::take(&mut self.sending));
         }

@@ -1,4 +1,4 @@
-//! The socket of one connection as the connection sees it.
+//! A connection's handle to its slot in the ring.
 
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::os::fd::{AsFd, OwnedFd};
@@ -14,16 +14,16 @@ use super::direct::receive_into;
 use super::outgoing::Outgoing;
 use super::{OUT_MAX, Piece, Polled, Receive, Ring, Slot, State, is_left};
 
-/// From so many bytes on the connection makes the call itself: what the ring would save is less than a copy costs.
+/// Reads and writes of at least this many bytes bypass the ring, because the copy would cost more than the ring saves.
 const DIRECT: usize = 32 * 1024;
-/// A value up to this length leaves with the other replies of the turn, bytes. Sent at once it would push the code that runs
-/// the next request out of the processor's cache. Output limits do not count what the ring holds, hence the bound.
+/// Values up to this size are batched with the other replies of the turn. Sending them immediately would evict the
+/// request path from the CPU cache. The size is bounded because output buffer limits do not count bytes in the ring.
 const BATCHED_MAX: usize = 256 * 1024;
-/// After a long read the connection goes on to read by itself until so many reads were short: the next request may be long, and
-/// would fill the buffers of the ring.
+/// After a large read, reads bypass the ring until this many were short. The next request may be large too and would
+/// exhaust the buffer pool.
 const DIRECT_READS: u8 = 16;
 
-/// See the module. What it was given to send leaves even if it is dropped, as far as the peer reads it.
+/// A client socket driven by io_uring. On drop, queued output is still sent as far as the socket accepts it.
 pub(in super::super) struct RingSocket {
     ring: Ring,
     number: u32,
@@ -34,7 +34,7 @@ impl RingSocket {
         RingSocket { ring, number }
     }
 
-    /// What has come, in `room` or in a buffer of the ring; nothing = the peer has closed.
+    /// Returns received bytes, in `buf` or in a pooled buffer. An empty result means EOF.
     pub(in super::super) fn poll_read<'a>(
         &mut self,
         room: &'a mut [u8],
@@ -60,7 +60,7 @@ impl RingSocket {
             }
             return Poll::Pending;
         }
-        // The beginning of a long request tells where the rest is to go.
+        // Read only the start of a large request, which determines where the rest goes.
         let length = room.len().min(SIZE);
         let room = &mut room[..length];
         let read = |mut socket: &Socket| socket.read(room);
@@ -71,8 +71,7 @@ impl RingSocket {
         Poll::Ready(Ok(Bytes::Room(&room[..received])))
     }
 
-    /// Appends to `tail` at most `wants` bytes of what has come; 0 = the peer has closed. Many bytes are received where they are
-    /// to stay.
+    /// Appends at most `needed` bytes to `dest`. Returns 0 at EOF. Large reads go directly into `dest`.
     pub(in super::super) fn poll_read_into(
         &mut self,
         tail: &mut Vec<u8>,
@@ -97,7 +96,7 @@ impl RingSocket {
         read.map_ok(|bytes| self.take(&bytes, tail, wants))
     }
 
-    /// Appends a piece to `tail`, but for what is more than `wants` bytes.
+    /// Appends at most `needed` bytes of `chunk` to `dest` and puts the rest back in the inbox.
     fn take(&self, piece: &[u8], tail: &mut Vec<u8>, wants: usize) -> usize {
         let count = piece.len().min(wants);
         tail.extend_from_slice(&piece[..count]);
@@ -109,15 +108,15 @@ impl RingSocket {
         count
     }
 
-    /// Takes some of `bytes` to send them with the others of this turn.
+    /// Queues a prefix of `bytes` for this turn's submission and returns its length.
     ///
     /// # Errors
-    /// `WouldBlock`: those before have not left; else the connection is broken.
+    /// `WouldBlock` if earlier output is still pending. Any other error is fatal to the connection.
     pub(in super::super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         self.try_write_parts(&[IoSlice::new(bytes)])
     }
 
-    /// The same for bytes that stand in several places.
+    /// The vectored form of [`RingSocket::try_write`].
     pub(in super::super) fn try_write_parts(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut state = self.ring.0.borrow_mut();
         let slot = state.slot(self.number);
@@ -140,7 +139,7 @@ impl RingSocket {
         Ok(out.copied() - before)
     }
 
-    /// Takes a value and the bytes around it, to send them with the others of this turn; false = it takes none of them.
+    /// Queues a shared value and the bytes around it for this turn's submission. Returns `false` if nothing was queued.
     pub(in super::super) fn try_batch(&self, before: &[u8], value: &Shared, after: &[u8]) -> bool {
         let mut state = self.ring.0.borrow_mut();
         let slot = state.slot(self.number);
@@ -155,7 +154,7 @@ impl RingSocket {
         true
     }
 
-    /// As [`RingSocket::try_write`]; `task` is woken when there is room again.
+    /// Like [`RingSocket::try_write`], but wakes `task` when the socket is writable again.
     pub(in super::super) fn poll_write(
         &mut self,
         bytes: &[u8],
@@ -170,8 +169,7 @@ impl RingSocket {
         }
     }
 
-    /// Ready when the kernel has nothing more to do with the connection: its descriptor once more, and what has come and was
-    /// not looked at.
+    /// Waits for pending sends and receives to end, then returns a duplicate descriptor and the unconsumed input.
     pub(in super::super) fn poll_leave(
         &mut self,
         task: &mut Context<'_>,
@@ -200,7 +198,7 @@ impl RingSocket {
         Poll::Pending
     }
 
-    /// Ready when everything has left, or nothing more can.
+    /// Returns `Ready` once all output is sent or sending has failed.
     pub(in super::super) fn poll_drained(&mut self, task: &mut Context<'_>) -> Poll<()> {
         let mut state = self.ring.0.borrow_mut();
         let slot = state.slot(self.number);
@@ -218,7 +216,7 @@ impl RingSocket {
         slot.wants_to_send = true;
         remember(&mut slot.waker, task);
         if !slot.is_sending && slot.out.is_empty() {
-            // The socket is full of what was sent without the ring.
+            // Direct writes have filled the socket buffer.
             slot.writable = slot.writable.or_wanted();
             state.mark(self.number);
         }
@@ -226,7 +224,7 @@ impl RingSocket {
 }
 
 impl State {
-    /// What the connection `number` sends in this turn.
+    /// Returns the send buffer of slot `index` for this turn.
     fn out(&mut self, number: u32) -> &mut Outgoing {
         self.mark(number);
         let out = &self.slot(number).out;
@@ -237,7 +235,8 @@ impl State {
         &mut self.slot(number).out
     }
 
-    /// Receives at most `most` bytes by `read` without the ring, once that has stopped to receive. The connection's waker is kept.
+    /// Calls `read` for at most `max_len` bytes once the multishot receive has stopped. The caller must have stored its
+    /// waker.
     fn poll_direct(
         &mut self,
         number: u32,
@@ -250,7 +249,7 @@ impl State {
         if slot.receive == Receive::Off && slot.readable == Polled::Off {
             match read(&SockRef::from(&slot.fd)) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // There is no more: the next read would cost a system call to find that out.
+                // A short read has drained the socket, so save the system call that would return `WouldBlock`.
                 Ok(count) if 0 < count && count < most => outcome = Poll::Ready(Ok(count)),
                 outcome => return Poll::Ready(outcome),
             }
@@ -262,12 +261,12 @@ impl State {
 }
 
 impl Slot {
-    /// Whether more may be handed over before what it has has left.
+    /// Returns whether more output may be queued.
     fn takes_more(&self) -> bool {
         !self.is_sending && self.out.copied() < OUT_MAX && !is_left()
     }
 
-    /// Sends what is to leave and `parts` behind it; says how many bytes of `parts` have left.
+    /// Sends the queued output followed by `parts` directly. Returns the number of bytes sent from `parts`.
     fn send_now(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         let before = self.out.parts().map(IoSlice::new);
         let all = [&before, parts].concat();

@@ -1,11 +1,12 @@
-//! Whether the kernel wakes a thread in time whose ring has received something. Some kernels do so 8 to 24 ms late, some never:
-//! then the connections of the thread go on by epoll.
+//! Monitors io_uring wake-up latency. Some kernels wake a thread 8 to 24 ms late or never, in which case the node falls
+//! back to epoll.
 //!
 //! ```text
-//!   control thread ──a byte, once a second──▶ ring of the worker ──▶ how long has the worker slept since it was sent?
+//!   control thread ──one byte per second──▶ the worker's ring ──▶ time that the worker has slept since the send
 //! ```
-//! What the worker has worked meanwhile, or waited for a processor, is no delay of the ring. Nor is it one if the worker hears
-//! as late of a message that needs no ring: then the whole machine is slow.
+//!
+//! Time that the worker spent running or waiting for a CPU is excluded. After a late byte, a control message that
+//! bypasses the ring is timed too. If that is also late, the host is slow and the ring is not at fault.
 
 use std::future::poll_fn;
 use std::io::{self, Write};
@@ -22,24 +23,24 @@ use tracing::{debug, warn};
 use super::probe::PROMPT;
 use super::{here, is_left, leave};
 
-/// How often a byte is sent, and how soon again after one that was late.
+/// The interval between probes, normally and after a late one.
 const INTERVAL: Duration = Duration::from_secs(1);
 const AGAIN: Duration = Duration::from_millis(50);
-/// So many bytes in a row must be late, and the messages after each of them not.
+/// Consecutive late bytes, each followed by a timely control message, that trigger the fallback.
 const LATE_MAX: u32 = 3;
 
-/// What both threads know.
+/// State shared by the control thread and the worker.
 struct Shared {
     node: Arc<Node>,
-    /// The worker's.
+    /// The worker's scheduler statistics.
     times: OnceLock<ThreadTimes>,
-    /// What is on its way: since when, and how long the worker had worked and waited until then.
+    /// The send time of the probe in flight, and the worker's running and runnable time at that point.
     sent: Mutex<Option<(Instant, Duration)>>,
-    /// Late bytes in a row and messages after them that were not: after an odd number it is a message's turn.
+    /// Consecutive late bytes plus timely control messages. When it is odd, the next probe is a control message.
     suspicions: AtomicU32,
 }
 
-/// The worker's end.
+/// The worker's side of the monitor.
 pub struct Watched {
     socket: UnixStream,
     shared: Arc<Shared>,
@@ -50,7 +51,7 @@ impl Shared {
         !self.suspicions.load(Ordering::Relaxed).is_multiple_of(2)
     }
 
-    /// What was sent has come, on the thread of the worker: if the ring is to blame too often, the node leaves its rings.
+    /// Handles a probe on the worker's thread, and falls back to epoll if the ring has been late too often.
     fn has_come(&self) {
         let sent = self
             .sent
@@ -84,11 +85,11 @@ impl Shared {
 }
 
 impl Watched {
-    /// Listens on the current thread, which has a ring.
+    /// Starts receiving probes through the current thread's ring.
     pub(super) fn listen(self) -> io::Result<()> {
         let Some(ring) = here() else { return Ok(()) };
         match ThreadTimes::of_this_thread() {
-            // Nobody else sets them.
+            // This is the only writer.
             Some(times) => drop(self.shared.times.set(times)),
             None => return Ok(()),
         }
@@ -108,10 +109,10 @@ impl Watched {
     }
 }
 
-/// Watches the thread of `worker` from the current one. The ring of that thread is started with what is returned.
+/// Starts probing `worker` from the current thread. The result is needed to start the worker's ring.
 ///
 /// # Errors
-/// No socket can be had.
+/// Fails if the socket pair cannot be created.
 pub fn watch(node: Arc<Node>, worker: ArbiterHandle) -> io::Result<Watched> {
     let (near, far) = UnixStream::pair()?;
     near.set_nonblocking(true)?;
@@ -134,12 +135,12 @@ async fn send(mut socket: UnixStream, shared: Arc<Shared>, worker: ArbiterHandle
         let is_suspicious = shared.suspicions.load(Ordering::Relaxed) > 0;
         tokio::time::sleep(if is_suspicious { AGAIN } else { INTERVAL }).await;
         if !shared.node.uses_io_uring.load(Ordering::Relaxed) {
-            // One thread has noticed, all leave.
+            // Once one thread has detected the problem, all threads fall back.
             worker.spawn_fn(leave);
             return;
         }
         let Some(busy) = shared.times.get().and_then(ThreadTimes::busy) else {
-            // The thread has no ring, or the system does not tell.
+            // The thread has no ring, or scheduler statistics are unavailable.
             return;
         };
         let is_on_its_way = {
@@ -149,7 +150,7 @@ async fn send(mut socket: UnixStream, shared: Arc<Shared>, worker: ArbiterHandle
             is_on_its_way
         };
         if is_on_its_way || shared.is_message_next() {
-            // Where the ring has not woken the thread since, this does.
+            // This also wakes a thread that the ring has failed to wake.
             let shared = shared.clone();
             worker.spawn_fn(move || shared.has_come());
         } else if socket.write(&[0]).is_err() {

@@ -1,4 +1,5 @@
-//! The socket to the primary: lines during the handshake, bytes afterwards. CLIENT LIST shows it, CLIENT KILL ends it.
+//! The socket to the primary, read as lines during the handshake and as bytes afterwards. It appears in CLIENT LIST and
+//! can be closed with CLIENT KILL.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -22,15 +23,15 @@ use crate::actors::dial::connect;
 use crate::actors::handshake::Handshakes;
 use crate::actors::stream::Stream;
 
-/// Longest line of a handshake, bytes.
+/// The maximum length of a handshake line in bytes.
 const LINE_MAX: usize = 4096;
-/// Room for one read, bytes.
+/// The buffer space for one read, in bytes.
 const READ: usize = 256 << 10;
 
-/// See the module.
+/// A connection to the primary.
 pub(super) struct Connection {
     stream: Stream,
-    /// Received and not looked at.
+    /// Bytes received but not yet consumed.
     pub(super) unread: Vec<u8>,
     patience: Duration,
     client: Arc<Client>,
@@ -39,7 +40,7 @@ pub(super) struct Connection {
     _killer: Addr<KillListener>,
 }
 
-/// Hears of CLIENT KILL.
+/// Forwards CLIENT KILL to the connection.
 struct KillListener(Arc<Notify>);
 
 impl Actor for KillListener {
@@ -57,12 +58,12 @@ impl Handler<Kill> for KillListener {
 impl Handler<Deliver> for KillListener {
     type Result = ();
 
-    /// A primary subscribes to nothing and waits for nothing.
+    /// The primary's connection never subscribes or blocks.
     fn handle(&mut self, _: Deliver, _: &mut Context<Self>) {}
 }
 
 impl Connection {
-    /// Connects to the primary that the node follows, over TLS if `tls-replication` says so.
+    /// Connects to the current primary, over TLS if `tls-replication` is set.
     pub(super) async fn open(node: &Arc<Node>, handshakes: &Handshakes) -> Result<Self, LinkError> {
         let params = node.params();
         let patience = Duration::from_secs(u64::from(params.repl_timeout));
@@ -117,7 +118,7 @@ impl Connection {
         Ok(sent.map_err(|_| LinkError::Silence)??)
     }
 
-    /// The next line, without its end. Empty ones are signs of life.
+    /// Reads the next line, without its terminator. Empty lines are keepalives and are skipped.
     pub(super) async fn line(&mut self) -> Result<String, LinkError> {
         loop {
             if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
@@ -144,7 +145,7 @@ impl Connection {
         }
     }
 
-    /// Reads more. May be given up at any time without loss.
+    /// Appends to `unread`. This method is cancel safe.
     pub(super) async fn read(&mut self) -> Result<usize, LinkError> {
         if self.unread.capacity() - self.unread.len() < READ / 2 {
             self.unread.reserve(READ);

@@ -1,15 +1,17 @@
-//! A copy of all data: received, looked through, put in the place of ours.
+//! The replica's side of a full resync: receives, validates and installs the primary's snapshot, according to
+//! `repl-diskless-load`.
 //!
 //! ```text
-//!                        received into a file   examined   old data go    loaded      adopted
+//!                        received into a file   validated  old data freed  loaded    installed
 //!   disabled (with data) ●──────────────────────────●───────────●─────────────●─────────●
-//!   swapdb                                                    (loaded as it comes) ─────●
-//!   flush-before-load                                    ●─── (loaded as it comes) ─────●
-//!   on-empty-db          flush-before-load if there are no data, else disabled
+//!   swapdb                                                (loaded from the socket) ─────●
+//!   flush-before-load                                ●─── (loaded from the socket) ─────●
+//!   on-empty-db          flush-before-load if the dataset is empty, otherwise disabled
 //! ```
-//! What cannot be held here costs nothing but where `flush-before-load` was asked for: the old data are served until all of the
-//! copy is known to be sound. Once it is here whole the link may break, it is ours all the same. With an append-only file the
-//! copy becomes its base, in one step with what follows it; until then that file holds the old data.
+//!
+//! Except with `flush-before-load`, an incompatible snapshot loses nothing: the old data is served until the entire
+//! snapshot is known to be valid. A completely received snapshot is installed even if the link breaks. With an AOF, the
+//! snapshot becomes the new base atomically; until then the AOF holds the old data.
 
 use std::fs::File;
 use std::future::Future;
@@ -36,12 +38,12 @@ use crate::actors::replication::disk::close_elsewhere;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{Adopt, CancelCopy, HasData, MakeRoom, Preserved, Room};
 
-/// Pieces on their way between the socket and the thread that takes them.
+/// The number of chunks queued between the socket and the loader thread.
 const PIECES: usize = 16;
-/// How often the primary gets a sign of life meanwhile.
+/// The interval between keepalives to the primary during loading.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
 
-/// Receives a copy that the stream of `history` follows at `offset`.
+/// Receives and installs a snapshot, after which the stream of `history` continues at `offset`.
 pub(super) async fn receive(
     link: &Link,
     connection: &mut Connection,
@@ -90,12 +92,12 @@ pub(super) async fn receive(
     finish(link, connection, replacement.replace()).await
 }
 
-/// A copy on its way into the place of the data.
+/// The state needed to replace the dataset with the snapshot.
 struct Replacement {
     node: Arc<Node>,
     shard: Addr<ShardActor>,
     persistence: Addr<PersistenceActor>,
-    /// How often the role had changed when the link began.
+    /// The node's count of role changes when the link was created.
     changes: u64,
     preserved: Option<Preserved>,
     history: History,
@@ -104,7 +106,7 @@ struct Replacement {
 }
 
 impl Replacement {
-    /// The file holds all of the copy, which is sound: the old data make room for it.
+    /// Discards the old dataset and loads the complete, validated snapshot file.
     async fn replace(self) -> Result<(), LinkError> {
         self.make_room(Room::Always).await?;
         let work = Work::Load(self.file.path.clone());
@@ -115,7 +117,7 @@ impl Replacement {
         self.fill(loaded).await
     }
 
-    /// False if there are data that may not go.
+    /// Discards the dataset. Returns `false` if `mode` does not allow it.
     async fn make_room(&self, room: Room) -> Result<bool, LinkError> {
         let (changes, preserved) = (self.changes, self.preserved);
         Ok(self
@@ -128,7 +130,7 @@ impl Replacement {
             .await??)
     }
 
-    /// The old data are gone already.
+    /// Installs the loaded data after the old dataset was discarded, or cancels the resync on error.
     async fn fill(self, loaded: Result<Loaded, LinkError>) -> Result<(), LinkError> {
         let (shard, changes) = (self.shard.clone(), self.changes);
         let adopted = match loaded {
@@ -141,7 +143,7 @@ impl Replacement {
         adopted
     }
 
-    /// The copy takes the place of the data, in memory and on the disk.
+    /// Replaces the dataset, in memory and on disk.
     async fn adopt(self, loaded: Loaded) -> Result<(), LinkError> {
         let (changes, preserved, offset) = (self.changes, self.preserved, self.offset);
         let db = loaded.stream_db.min(loaded.dbs.count() - 1);
@@ -173,8 +175,8 @@ impl Replacement {
     }
 }
 
-/// Waits for what goes on to its end even if the link does not: a writer that is suspended must go on, the files must be those of
-/// the data, and data that were removed must be followed by others.
+/// Runs `work` to completion even if the link stops. Suspended persistence must be resumed, the files must match the
+/// dataset, and a discarded dataset must be replaced.
 async fn finish(
     link: &Link,
     connection: &mut Connection,
@@ -185,7 +187,7 @@ async fn finish(
     wait(link, connection, done).await
 }
 
-/// The copy is loaded as it comes.
+/// Loads the snapshot directly from the socket.
 async fn directly(
     link: &Link,
     connection: &mut Connection,
@@ -199,7 +201,7 @@ async fn directly(
     loaded.ok_or(LinkError::Ending)
 }
 
-/// Hands the bytes of the copy to the thread, and waits for its end.
+/// Streams the snapshot to the loader thread and waits for its result.
 async fn transfer(
     link: &Link,
     connection: &mut Connection,
@@ -213,7 +215,7 @@ async fn transfer(
         let (piece, is_last) = end.cut(&mut connection.unread, received);
         received += piece.len() as u64;
         if !piece.is_empty() && thread.pieces.send(piece).await.is_err() {
-            // It has ended early, and says why.
+            // The thread has stopped early; return its error.
             return thread.end().await;
         }
         if let Some(upstream) = link.node.replication.upstream().as_mut() {
@@ -239,7 +241,7 @@ async fn transfer(
     }
 }
 
-/// Waits for what needs the link no more; as long as that is there the primary gets signs of life.
+/// Waits for `work`, sending keepalives to the primary for as long as the connection lasts.
 async fn wait<T>(
     link: &Link,
     connection: &mut Connection,
@@ -260,7 +262,7 @@ async fn wait<T>(
     }
 }
 
-/// A thread that stores or loads what it is handed.
+/// A thread that validates or loads a snapshot.
 struct Thread {
     pieces: mpsc::Sender<Vec<u8>>,
     outcome: oneshot::Receiver<Result<Option<Loaded>, LinkError>>,
@@ -272,7 +274,7 @@ impl Thread {
         let (report, outcome) = oneshot::channel();
         let node = node.clone();
         let run = move || {
-            // Nobody listens any more if the link has ended.
+            // The receiver is gone if the link has closed.
             let _ = report.send(work.run(Pieces::new(received), &node));
         };
         let thread = std::thread::Builder::new().name("full-copy".into());
@@ -290,14 +292,14 @@ impl Thread {
     }
 }
 
-/// A file that is removed unless it has got another name.
+/// A temporary file that is removed on drop unless it has been renamed.
 struct Temporary {
     path: PathBuf,
 }
 
 impl Temporary {
-    /// Where the append-only file would take it over, if there is one. Under a name of its own: when the primary changes, the
-    /// link to the last one may not have ended yet.
+    /// Chooses a path, in the AOF directory if there is one. The name is unique, because the link to the previous
+    /// primary may still be running.
     fn new(node: &Node) -> Self {
         let params = node.params();
         let (process, number) = (std::process::id(), node.next_snapshot());
@@ -310,7 +312,7 @@ impl Temporary {
         Temporary { path }
     }
 
-    /// Made here and not by the thread that fills it: whoever removes the file comes after that.
+    /// Creates the file. Doing this on the loader thread could race with its removal.
     fn create(&self) -> Result<File, LinkError> {
         File::create(&self.path).map_err(|error| {
             LinkError::Disk(io::Error::new(

@@ -1,4 +1,4 @@
-//! What a replica says to its primary before the stream flows, and what it is answered.
+//! The replica's side of the replication handshake.
 
 use std::sync::Arc;
 
@@ -10,19 +10,19 @@ use tracing::info;
 use super::LinkError;
 use super::connection::Connection;
 
-/// The newest Valkey whose copies we read. Without it Valkey 9 writes the format of version 8, which has no place for fields with
-/// a time to live: the copy of such data breaks off.
+/// The newest Valkey version whose RDB files this node reads. Unless it is announced, Valkey 9 writes the format of
+/// version 8, which cannot hold field TTLs, and the full resync of such data fails.
 const READS_COPIES_OF: &[u8] = b"9.2.0";
 
-/// How servers reject a REPLCONF option that they do not know.
+/// The error for an unknown REPLCONF option.
 const UNKNOWN_OPTION: &str = "-ERR Unrecognized REPLCONF option";
 
-/// How the primary answers PSYNC.
+/// The primary's reply to PSYNC.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// The stream goes on where the journal stands; perhaps it has another id.
+    /// A partial resync from the journal's offset, possibly with a new replication ID.
     Continue(Option<Id>),
-    /// A copy comes first; the stream of this id follows it at this offset.
+    /// A full resync, after which the stream with this ID continues at this offset.
     Copy(Id, u64),
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn introduce(
     said.push(vec![b"REPLCONF", b"version", READS_COPIES_OF]);
     for words in said {
         connection.request(&words).await?;
-        // A primary that does not know it can do without.
+        // These options are optional, so errors are ignored.
         connection.line().await?;
     }
     match &node.cluster {
@@ -118,7 +118,7 @@ async fn identify(
     }
 }
 
-/// The error for an unexpected reply to `command`.
+/// Returns the error for an unexpected reply to `command`.
 pub(super) fn refusal(command: &str, line: &str) -> LinkError {
     match line.split_ascii_whitespace().next() {
         Some("-NOMASTERLINK" | "-LOADING" | "-BUSY" | "-MASTERDOWN") => {
@@ -134,7 +134,7 @@ pub(super) fn refusal(command: &str, line: &str) -> LinkError {
 pub(super) fn resumable_id(node: &Node, primary: Option<&History>) -> Id {
     let (own, offset) = (node.journal.history(), node.journal.offset());
     match primary {
-        // Its keys are gone, whatever its offset is.
+        // The dataset was discarded, so the offset no longer describes it.
         _ if node.replication.is_emptied() => own.id(),
         Some(primary) => own.resumable_id(offset, primary).unwrap_or(own.id()),
         // Without the primary's offset, a member could not tell when it has caught up.
@@ -145,7 +145,8 @@ pub(super) fn resumable_id(node: &Node, primary: Option<&History>) -> Id {
     }
 }
 
-/// Asks for the stream from where the journal stands, or for a copy. A replica of ours is asked to lead first.
+/// Sends PSYNC with the journal's position, or requests a full resync if it has none. `hands_over` adds FAILOVER, which
+/// promotes the target first.
 pub(super) async fn ask(
     connection: &mut Connection,
     node: &Arc<Node>,
@@ -170,7 +171,7 @@ fn parse(line: &str) -> Result<Answer, LinkError> {
     match words.next() {
         Some("+FULLRESYNC") => {
             let id = words.next().and_then(|id| id.parse().ok());
-            // As Redis, which counts with a sign: there is room behind it for any stream.
+            // Parse as signed, like Redis, which also keeps later offsets from overflowing.
             let offset = words.next().and_then(|offset| offset.parse::<i64>().ok());
             let offset = offset.and_then(|offset| u64::try_from(offset).ok());
             let (id, offset) = id.zip(offset).ok_or_else(refused)?;

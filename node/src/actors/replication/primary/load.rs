@@ -1,4 +1,4 @@
-//! The thread beside the shard that looks through a copy, or builds databases of it.
+//! Validates or loads the primary's snapshot on a background thread.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
@@ -16,41 +16,39 @@ use tokio::sync::mpsc;
 
 use super::LinkError;
 
-/// What the thread is to do.
+/// The job of the loader thread.
 #[derive(Debug)]
 pub(super) enum Work {
-    /// Store the pieces in this file, and see whether all that they hold can be held here. Takes the memory of one key.
+    /// Stores the snapshot in this file and checks that it can be loaded. Needs memory for only one key at a time.
     Examine(File),
-    /// Build databases of this file, which was examined.
+    /// Loads a file that has been validated.
     Load(PathBuf),
-    /// Build databases of the pieces as they come, which are stored here as well.
+    /// Loads the snapshot as it arrives, and also stores it if a file is given.
     Take(Option<File>),
 }
 
-/// Databases, and what was said of them.
+/// The contents of a loaded snapshot.
 #[derive(Debug)]
 pub(super) struct Loaded {
-    /// The keys.
     pub(super) dbs: Databases,
     /// The database that the stream has selected.
     pub(super) stream_db: usize,
-    /// The code of each library of functions.
+    /// The source code of each function library.
     pub(super) functions: Vec<Vec<u8>>,
 }
 
-/// The pieces of a copy one after the other.
+/// Reads a snapshot from a channel of chunks, optionally copying it to a file.
 #[derive(Debug)]
 pub(super) struct Pieces {
     receiver: mpsc::Receiver<Vec<u8>>,
     piece: Vec<u8>,
     at: usize,
     kept: Option<BufWriter<File>>,
-    /// Why they cannot be kept any more.
+    /// The error from writing the file.
     failure: Option<io::Error>,
 }
 
 impl Pieces {
-    /// Those that come from `receiver`.
     pub(super) fn new(receiver: mpsc::Receiver<Vec<u8>>) -> Self {
         Pieces {
             receiver,
@@ -61,7 +59,7 @@ impl Pieces {
         }
     }
 
-    /// What has come of reading them, once all that has come is on the disk.
+    /// Flushes and fsyncs the file, then returns `read`. A failed write takes precedence.
     fn finish<T>(self, read: Result<T, LinkError>) -> Result<T, LinkError> {
         if let Some(error) = self.failure {
             return Err(LinkError::Disk(error));
@@ -85,7 +83,7 @@ impl Read for Pieces {
             if let Some(file) = &mut self.kept
                 && let Err(error) = file.write_all(&piece)
             {
-                // Whoever reads is told only that something has failed.
+                // The caller gets only the error kind; `finish` returns the original.
                 let told = error.kind().into();
                 self.failure = Some(error);
                 return Err(told);
@@ -100,7 +98,7 @@ impl Read for Pieces {
 }
 
 impl Work {
-    /// Does it.
+    /// Runs the job. Returns `None` for a validation.
     pub(super) fn run(self, mut pieces: Pieces, node: &Node) -> Result<Option<Loaded>, LinkError> {
         match self {
             Work::Examine(file) => {
@@ -121,7 +119,7 @@ impl Work {
     }
 }
 
-/// Reads an RDB file to its end and forgets what it holds.
+/// Checks an entire RDB file without keeping its contents.
 fn examine(source: impl Read, node: &Node) -> Result<(), LinkError> {
     let (mut none, examining) = (node.empty_databases(0), RdbImport::default());
     let mut reader = open(source, node)?;
@@ -136,8 +134,8 @@ fn examine(source: impl Read, node: &Node) -> Result<(), LinkError> {
     }
 }
 
-/// Builds databases of an RDB file. Keys whose time is up are loaded as well: the primary says when they go. `is_examined` =
-/// no key may be in the way any more, not even one that comes twice: the last one counts.
+/// Loads an RDB file. Expired keys are loaded too, because the primary deletes them. If the file `is_validated`, no key
+/// may fail the load, so a duplicate replaces the earlier one.
 fn load(source: impl Read, node: &Node, is_examined: bool) -> Result<Loaded, LinkError> {
     let (params, mut rng) = (node.params(), dice(node));
     let mut dbs = node.empty_databases(rng.bits());
@@ -193,7 +191,7 @@ fn unfit(what: String, offset: u64) -> LinkError {
     })
 }
 
-/// The error and its cause.
+/// Converts an RDB error, including its source.
 fn foreign(error: almandine_storage::rdb::Error) -> LinkError {
     let what = match std::error::Error::source(&error) {
         Some(cause) => format!("{}: {cause}", error.what()),

@@ -1,10 +1,13 @@
-//! The link to the primary. Started by `ReplicationActor` for each primary that the node follows; owns the connection;
-//! hands the stream to the shard and says how far it has come; begins anew whenever the connection breaks.
+//! A replica's link to its primary.
+//!
+//! `ReplicationActor` starts a `PrimaryLinkActor` whenever the primary changes. It owns the connection, applies the
+//! stream to the shard, acknowledges offsets and reconnects after errors. It accepts `Stop` and `AnnounceShutdown`. It
+//! stops and closes the connection when the role changes, and is restarted after a panic.
 //!
 //! ```text
 //!   connect ──▶ handshake.rs ─▶ quarantine.rs ▶ PSYNC ──+CONTINUE──▶ stream.rs
-//!      ▲                         rewind.rs        └──+FULLRESYNC──▶ copy.rs ──▶ stream.rs
-//!      └──────────────────────── whatever goes wrong ───────────────────────────────┘
+//!      ▲                         rewind.rs        └──+FULLRESYNC──▶ full_sync.rs ──▶ stream.rs
+//!      └───────────────────────────── any error ─────────────────────────────────────────┘
 //! ```
 
 mod connection;
@@ -49,25 +52,25 @@ use crate::actors::shard::ShardActor;
 use crate::actors::shard::handle::LocalShard;
 use crate::actors::shard::messages::{ContinueStream, EndFailover, FollowError};
 
-/// How a primary refuses to be made one.
+/// Part of the error that a primary returns for PSYNC FAILOVER.
 const LEADS_ALREADY: &str = "can't be sent to a master";
 
 /// How often a link checks whether a rewind has finished.
 const RELOAD_POLL: Duration = Duration::from_millis(10);
 
-/// The node follows this primary no more. Sent by `ReplicationActor`.
+/// The node no longer replicates from this primary. Sent by `ReplicationActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Leave;
 
-/// See the module.
+/// Replicates from one primary.
 pub(super) struct PrimaryLinkActor {
     link: Option<Link>,
     ack_requested: Rc<Notify>,
     _exit_guard: ExitGuard,
 }
 
-/// What the attempts share.
+/// State shared by all connection attempts.
 pub(super) struct Link {
     node: Arc<Node>,
     detector: DetectorAddress,
@@ -78,44 +81,44 @@ pub(super) struct Link {
     ack_requested: Rc<Notify>,
     persistence: Addr<PersistenceActor>,
     handshakes: Handshakes,
-    /// Who holds those to replicas.
+    /// The owner of the links to this node's replicas.
     links: Addr<ReplicationActor>,
-    /// How often the role had changed when this link began.
+    /// The node's count of role changes when this link was created.
     changes: u64,
-    /// Since when the link is up.
+    /// When the link came up.
     up_since: Cell<Option<Instant>>,
     handover: Cell<Handover>,
 }
 
-/// How far the replica is that is asked to lead in a failover.
+/// The progress of PSYNC FAILOVER, which promotes the target of a failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Handover {
-    /// It was not asked.
+    /// No request has been sent.
     Unasked,
-    /// It was, and the connection has broken before it could answer.
+    /// The request was sent, but the connection was lost before the reply.
     Unanswered,
-    /// It says that it leads already: it had heard the question whose answer was lost.
+    /// The target reports that it is a primary, so it received the request whose reply was lost.
     Done,
 }
 
-/// Why a link has ended.
+/// The reason that a connection attempt ended.
 #[derive(Debug)]
 pub(super) enum LinkError {
-    /// The connection.
+    /// The connection failed.
     Io(io::Error),
-    /// Nothing came for too long.
+    /// Nothing was received within `repl-timeout`.
     Silence,
-    /// The primary cannot serve us now.
+    /// The primary is temporarily unable to serve replicas.
     NotNow(String),
-    /// The primary said what it should not.
+    /// The primary sent an error or an unexpected reply.
     Refused(String),
     /// The primary rejects the credentials, or needs some.
     Unauthorized(String),
-    /// A request of the stream, or a key of the copy, that cannot be ours.
+    /// The stream or snapshot contains a command or key that this node cannot apply.
     Unfit(Obstacle),
-    /// The disk.
+    /// The snapshot could not be stored.
     Disk(io::Error),
-    /// The disk, where what only this node has must be set aside first.
+    /// Unreplicated writes could not be quarantined.
     Quarantine(io::Error),
     /// The server at the primary's address is another node, or no member at all.
     WrongNode(String),
@@ -123,11 +126,11 @@ pub(super) enum LinkError {
     Unpreserved,
     /// The node has undone the end of its stream, and may still be reloading.
     Rewinding,
-    /// CLIENT KILL.
+    /// Closed by CLIENT KILL.
     Killed,
     /// The role has changed.
     Outdated,
-    /// The node ends.
+    /// The node is shutting down.
     Ending,
 }
 
@@ -183,7 +186,7 @@ impl From<FollowError> for LinkError {
 }
 
 impl PrimaryLinkActor {
-    /// A link that is made once it is started.
+    /// Creates a link that connects once it is started.
     pub(super) fn new(
         node: Arc<Node>,
         detector: DetectorAddress,
@@ -264,7 +267,7 @@ impl Link {
             .map(|it| format!("{}:{}", it.host, it.port))
     }
 
-    /// Tells the operator why there is no link: INFO each time, the log once.
+    /// Reports a failure in INFO, and in the log if it is new. Returns the retry delay.
     fn rest(&self, reason: &LinkError, (pause, is_news): (Duration, bool)) -> Duration {
         let next_attempt_s = pause.as_secs();
         if is_news {
@@ -280,7 +283,7 @@ impl Link {
         pause
     }
 
-    /// From the connection to its end.
+    /// Connects, syncs and replicates until an error occurs.
     async fn attempt(&self) -> Result<std::convert::Infallible, LinkError> {
         if self.node.saving.is_loading() && self.node.replication.is_emptied() {
             return Err(LinkError::Rewinding);
@@ -344,8 +347,8 @@ impl Link {
         Ok(())
     }
 
-    /// The node has everything that the primary had when the link was made. Only now may it be promoted: after a restart its
-    /// files can lack writes that it had acknowledged.
+    /// Marks the sync as complete: the node has everything that the primary had when the link was made. Only now may it
+    /// be promoted, because after a restart its files can lack writes that it had acknowledged.
     fn complete_sync(&self) -> Result<(), LinkError> {
         self.local.if_still(self.changes, |shard| {
             shard.set_whole(true);
@@ -357,7 +360,7 @@ impl Link {
         Ok(())
     }
 
-    /// Asks for the stream. In a failover this is where the place is handed over.
+    /// Sends PSYNC. During a FAILOVER, this also promotes the target.
     async fn ask(
         &self,
         connection: &mut Connection,
@@ -379,7 +382,7 @@ impl Link {
                 return answer;
             }
             Err(LinkError::Refused(_) | LinkError::NotNow(_)) => false,
-            // It may have heard us.
+            // The target may have received the request.
             Err(_) => {
                 self.handover.set(Handover::Unanswered);
                 return answer;
@@ -390,7 +393,7 @@ impl Link {
         answer
     }
 
-    /// The link's state decides whether this replica can be promoted.
+    /// Notifies the failure detector, because the link's state decides whether this replica can be promoted.
     fn notify_detector(&self) {
         if let Some(detector) = self.detector.get() {
             detector.do_send(DataChanged);
@@ -401,7 +404,7 @@ impl Link {
         self.node.replication.link(self.changes, state, now_ms());
     }
 
-    /// Something came from the primary.
+    /// Records that data was received from the primary.
     fn heard(&self) {
         if let Some(upstream) = self.node.replication.upstream().as_mut() {
             upstream.heard_ms = now_ms();

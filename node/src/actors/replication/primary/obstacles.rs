@@ -1,26 +1,25 @@
-//! How long until the next attempt where the last one has failed for a reason that lasts: a key that cannot be held here, a
-//! command that cannot be carried out, a full disk. Each attempt makes the primary copy all of its data, so that they become
-//! rarer; REPLICAOF begins anew.
+//! Backoff for persistent replication failures, such as an unsupported key or command or a full disk. Each attempt
+//! costs the primary a full resync, so the delays are long. REPLICAOF resets them.
 
 use std::time::Duration;
 
-/// The first pause, and the longest.
+/// The first and the longest delay.
 const PAUSES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(600)];
 
-/// See the module.
+/// The backoff state for persistent failures.
 #[derive(Debug, Default)]
 pub(super) struct Obstacles {
     pause: Duration,
-    /// What the log has told last.
+    /// The last reason that was logged.
     told: Option<String>,
 }
 
 impl Obstacles {
-    /// `what` has ended an attempt; `was_up` = how long the link that it made was up, if it made one. Returns the pause until the
-    /// next one, and whether the log has yet to tell why.
+    /// Records a failure. `uptime` is how long the link was up, if it came up. Returns the delay before the next
+    /// attempt, and whether `reason` still needs to be logged.
     pub(super) fn meet(&mut self, what: &str, was_up: Option<Duration>) -> (Duration, bool) {
         let [first, longest] = PAUSES;
-        // A link that was up for longer than it was waited for was worth the wait.
+        // A link that stayed up for longer than the last delay resets the backoff.
         if was_up.is_some_and(|lasted| lasted > self.pause) {
             *self = Obstacles::default();
         }

@@ -22,11 +22,11 @@ use crate::actors::shard::messages::{
     AbortSnapshot, HasData, Preserved, SnapshotPart, SnapshotPiece, SnapshotTaken, TakeSnapshot,
 };
 
-/// Bytes that are taken from the journal at a time.
+/// Bytes read from the journal at a time.
 const STEP: usize = 256 << 10;
 
-/// Compares histories with the primary and quarantines what it lacks. A standalone node keeps nothing: REPLICAOF is an operator's
-/// order to replace its data.
+/// Compares histories with the primary and quarantines the data that it lacks. A standalone node keeps nothing, because
+/// REPLICAOF explicitly requests that its data be replaced.
 pub(super) async fn preserve(
     link: &Link,
     connection: &mut Connection,
@@ -47,7 +47,7 @@ pub(super) async fn preserve(
         true => common_offset(connection, &history, to, view.primary().is_some()).await?,
         false => None,
     };
-    // The same order, given to a whole group.
+    // A group with an external primary has likewise been configured to replace its data.
     let is_ordered = view
         .own_shard()
         .is_some_and(|shard| shard.outside.is_some());
@@ -66,7 +66,7 @@ pub(super) async fn preserve(
     Ok(Some((Preserved { offset: to }, divergence)))
 }
 
-/// The last offset that the primary's stream shares with `history`, which ends at `end`.
+/// Returns the last offset that the primary's stream shares with `history`, which ends at `end`.
 async fn common_offset(
     connection: &mut Connection,
     history: &History,
@@ -85,7 +85,7 @@ async fn common_offset(
     }
 }
 
-/// Runs work that waits for the disk.
+/// Runs blocking disk I/O on a separate thread.
 async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, LinkError> {
@@ -111,7 +111,7 @@ fn keep_commands(
     let mut files = None;
     let read = |at, into: &mut Vec<u8>| {
         take(node, history, &mut files, at, into)?;
-        // Bytes of another stream might stand at these offsets now.
+        // After a change of replication ID, these offsets may belong to a different stream.
         match node.journal.term_changes() == terms {
             true => Ok(()),
             false => Err(io::ErrorKind::StaleNetworkFileHandle.into()),
@@ -235,7 +235,7 @@ fn time_ms() -> u64 {
     u64::try_from(now_ms()).unwrap_or(0)
 }
 
-/// Some bytes of the stream from `at` on.
+/// Reads part of the stream at offset `at`, from the backlog or the AOF.
 fn take(
     node: &Node,
     history: &History,

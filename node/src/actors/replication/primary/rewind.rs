@@ -11,7 +11,7 @@ use crate::actors::persistence::messages::{Resume, SuspendForRewind, Truncate};
 use crate::actors::replication::{GETACK, PING};
 use crate::actors::shard::messages::{Load, Preserved, Rewind, Undone};
 
-/// A longer suffix is not examined for heartbeats, in bytes.
+/// The longest suffix, in bytes, that is checked for containing only heartbeats.
 const HEARTBEATS_MAX: usize = 1 << 20;
 
 /// Takes the node back to `offset`. Returns false, with nothing changed, if its files do not allow that.
@@ -64,7 +64,7 @@ pub(super) async fn rewind(
     steps.await.map_err(|_| LinkError::Ending)?
 }
 
-/// What the stream holds after `offset`.
+/// Classifies the stream after `offset`.
 fn undone(journal: &Journal, offset: u64) -> Undone {
     let mut suffix = Vec::new();
     journal.read(offset, HEARTBEATS_MAX, &mut suffix);

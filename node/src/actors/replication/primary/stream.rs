@@ -1,5 +1,5 @@
-//! The stream: read, cut into requests, handed to the shard, acknowledged: once a second, or as soon as what it has brought is
-//! here for good, if the shard waits for that.
+//! Reads the replication stream and applies it to the shard. The offset is acknowledged once a second, or as soon as it
+//! is durable if the primary waits for this replica.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -16,12 +16,12 @@ use super::connection::Connection;
 use super::{Link, LinkError};
 use crate::actors::shard::messages::FollowError;
 
-/// How often the primary hears how far we are.
+/// The interval between periodic acknowledgements.
 const ACKNOWLEDGE: Duration = Duration::from_secs(1);
 /// After a read of this many bytes, clients get a turn before the next one.
 const YIELD_AFTER: usize = 64 << 10;
 
-/// Follows until something goes wrong. The sync is complete at the offset `goal`.
+/// Applies the stream until an error occurs. The sync is complete at `target_offset`.
 pub(super) async fn follow(
     link: &Link,
     connection: &mut Connection,
@@ -70,7 +70,7 @@ pub(super) async fn follow(
     }
 }
 
-/// Until more than this is here for good.
+/// Waits until the durable offset exceeds `acked`.
 async fn is_safe_beyond(link: &Link, said: u64) {
     let node = &link.node;
     poll_fn(|task| {
@@ -117,8 +117,8 @@ fn apply(
     }
 }
 
-/// Says how far we are, and how far our disk is; returns the first. To a primary that waits for it we say what will be here
-/// again after whatever happens.
+/// Sends the replication and fsynced offsets, and returns the former. If the primary waits for this replica, only the
+/// durable offset is acknowledged.
 async fn acknowledge(link: &Link, connection: &mut Connection) -> Result<u64, LinkError> {
     let said = match link.node.is_awaited() {
         true => link.node.safe_offset(),

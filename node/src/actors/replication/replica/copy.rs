@@ -1,8 +1,8 @@
-//! A full resync: a snapshot of the shard, sent as it is taken.
+//! The primary's side of a full resync: streams a snapshot while it is being taken.
 //!
-//! The socket sets the pace of the snapshot until that would block writers; from then on the parts are spilled to disk. The
-//! stream that follows the snapshot waits as lag.rs describes. It starts once the replica has acknowledged the snapshot: bytes
-//! right behind the end mark would hide it.
+//! The socket paces the snapshot until that would block writers; from then on the parts are spilled to disk. Later
+//! writes are buffered as described in `lag.rs`. They are sent once the replica has acknowledged the snapshot, because
+//! bytes directly after the EOF marker would hide it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -31,12 +31,11 @@ const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
 /// Bytes that are read from the spool at a time.
 const STEP: usize = 1 << 20;
 
-/// Parts of a snapshot on their way from the actor to its link. Few: the shard rests until they are taken.
+/// Passes snapshot parts from the actor to its task. The shard bounds the bytes in flight.
 pub(super) type Sender = UnboundedSender<SnapshotPart>;
-/// The other end.
+/// The receiving half of [`Sender`].
 pub(super) type Receiver = UnboundedReceiver<SnapshotPart>;
 
-/// See [`Sender`].
 pub(super) fn channel() -> (Sender, Receiver) {
     unbounded_channel()
 }
@@ -45,12 +44,12 @@ impl Handler<SnapshotPart> for ReplicaLinkActor {
     type Result = ();
 
     fn handle(&mut self, part: SnapshotPart, _: &mut Context<Self>) {
-        // The link has ended if nobody listens any more, and this actor is about to.
+        // This fails only if the task has finished, in which case the actor is about to stop.
         let _ = self.parts.send(part);
     }
 }
 
-/// Sends a snapshot. Returns the offset at which the stream follows, and where that stream waits.
+/// Sends a snapshot. Returns the offset at which the stream continues, and the source of that stream.
 pub(super) async fn send(link: &mut Link) -> Result<(u64, Lag), LinkError> {
     let mut copy = Copying::begin(link);
     while copy.stage == Stage::Queued {
@@ -77,7 +76,7 @@ pub(super) async fn send(link: &mut Link) -> Result<(u64, Lag), LinkError> {
     Ok((copy.offset, std::mem::take(&mut copy.lag)))
 }
 
-/// How far the shard is with the snapshot.
+/// The shard's progress with the snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// Another snapshot is still running.
@@ -91,11 +90,11 @@ enum Stage {
 enum Spilling {
     NotYet,
     On,
-    /// By `repl-spill-limit 0`, or after an error.
+    /// Disabled by `repl-spill-limit 0` or after an error.
     Off,
 }
 
-/// A snapshot on its way to a replica.
+/// A snapshot transfer in progress.
 struct Copying {
     snapshot: u64,
     shard: Addr<ShardActor>,
@@ -107,9 +106,9 @@ struct Copying {
     parser: Parser,
     is_acknowledged: bool,
     clock: Interval,
-    /// Since when nothing was sent or received.
+    /// When data was last sent or received.
     quiet: Instant,
-    /// Where the stream will follow.
+    /// The replication offset of the snapshot.
     offset: u64,
     lag: Lag,
 }
@@ -144,7 +143,7 @@ impl Copying {
         }
     }
 
-    /// Sends the snapshot between two marks.
+    /// Sends the snapshot between two EOF markers.
     async fn send_marked(&mut self, link: &mut Link) -> Result<(), LinkError> {
         let mark =
             Id::new(link.node.seed ^ self.snapshot ^ self.offset.rotate_left(32)).to_string();
@@ -271,7 +270,7 @@ impl Copying {
         Ok(())
     }
 
-    /// Checks that the replica is alive, and that not too much waits for it.
+    /// Checks the replica's timeout and output limit.
     fn look_after(&mut self, link: &Link) -> Result<(), LinkError> {
         let timeout = Duration::from_secs(u64::from(link.node.params().repl_timeout));
         match self.stage {

@@ -1,7 +1,8 @@
-//! Where the stream waits for a replica that is behind, so that the primary holds no memory for it.
+//! Buffers the stream for a lagging replica on disk, so that the primary holds no memory for it.
 //!
-//! With an AOF the replica is sent that file. Without one, the stream is spilled to disk from the start of a full resync until the
-//! replica has caught up. In all other cases `client-output-buffer-limit` applies: beyond it the link is closed.
+//! With an AOF, the replica is served from that file. Without one, the stream is spilled to disk from the start of a
+//! full resync until the replica has caught up. In all other cases the link is closed when it exceeds
+//! `client-output-buffer-limit`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ pub(super) struct Lag {
 }
 
 impl Lag {
-    /// For a partial resync, which reads the AOF if the backlog does not reach back far enough.
+    /// Creates the source for a partial resync. `aof_cursor` is set if the offset is no longer in the backlog.
     pub(super) fn new(behind: Option<FileCursor>) -> Self {
         Lag {
             behind,
@@ -34,7 +35,7 @@ impl Lag {
         }
     }
 
-    /// For a full resync.
+    /// Creates the source for a full resync.
     pub(super) fn spilling(link: &Link) -> Self {
         Lag {
             spilled: (link.node.params().repl_spill_limit > 0).then(Spool::default),
@@ -42,12 +43,12 @@ impl Lag {
         }
     }
 
-    /// Whether the replica is sent the file.
+    /// Returns whether the replica is served from the AOF.
     pub(super) fn reads_file(&self) -> bool {
         self.behind.is_some()
     }
 
-    /// The offset beyond which [`Lag::spill`] has work, if the replica needs the stream from `offset` on.
+    /// Returns the journal offset past which [`Lag::spill`] has work, for a replica at `offset`.
     pub(super) fn spill_after(&self, link: &Link, offset: u64) -> Option<u64> {
         let spilled = self.spilled.as_ref()?;
         let threshold = SPILL_AT.min(link.node.params().repl_backlog_size / 2);
@@ -80,8 +81,8 @@ impl Lag {
             .map_err(LinkError::Spill)
     }
 
-    /// Appends the next bytes from `offset` on to `into`, at most `max`. The replica has been sent everything before. Returns
-    /// whether replies may have waited for that.
+    /// Appends at most `max` bytes from `offset` to `into`, and marks everything before `offset` as sent. Returns
+    /// whether held replies may have been waiting for that.
     pub(super) async fn fill(
         &mut self,
         link: &Link,
@@ -120,7 +121,7 @@ impl Lag {
         }
     }
 
-    /// Whether what waits for the replica, which needs everything from `offset` on, is not too much.
+    /// Checks the lag of a replica at `offset`, and switches to the AOF or fails if it is too large.
     pub(super) fn look_after(&mut self, link: &Link, offset: u64) -> Result<(), LinkError> {
         let journal = &link.node.journal;
         if let Some(file_cursor) = &mut self.behind {
@@ -151,7 +152,7 @@ impl Lag {
         Ok(())
     }
 
-    /// From now on the replica is sent the file.
+    /// Switches to serving the replica from the AOF.
     fn read_file(&mut self, link: &Link, offset: u64) -> Result<(), LinkError> {
         let journal = &link.node.journal;
         self.behind = journal.let_go(link.replica.id, offset);

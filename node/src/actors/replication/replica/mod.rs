@@ -1,11 +1,15 @@
-//! The link to a replica. Started by `ReplicationActor` when a connection has said PSYNC; owns that connection; sends the
-//! stream as the journal has it, and hears what was acknowledged.
+//! A primary's link to one replica.
+//!
+//! `ReplicationActor` starts a `ReplicaLinkActor` when a connection sends PSYNC or SYNC. It owns that connection,
+//! streams the journal and reads acknowledgements. It accepts `Disconnect`, `Kill` and `SnapshotPart`, and ignores
+//! `Deliver`. When it stops, the connection is closed and the replica reconnects.
 //!
 //! ```text
-//!   PSYNC ──journal reaches back──▶ +CONTINUE ──────────────────────┐
-//!     └──it does not──▶ +FULLRESYNC ──▶ copy.rs ──first ACK──▶ stream.rs
+//!   PSYNC ──offset is available──▶ +CONTINUE ─────────────────────────┐
+//!     └──otherwise──▶ +FULLRESYNC ──▶ full_sync.rs ──first ACK──▶ stream.rs
 //! ```
-//! lag.rs: what becomes of a replica that is too slow for either.
+//!
+//! `lag.rs` handles replicas that fall behind in either phase.
 
 mod copy;
 mod lag;
@@ -39,19 +43,19 @@ use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::SnapshotPart;
 use crate::actors::stream::Stream;
 
-/// Close. Sent by `ReplicationActor`: the replica comes back and learns how things stand.
+/// Closes the link, so that the replica reconnects and learns the current replication ID. Sent by `ReplicationActor`.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct Disconnect;
 
-/// See the module.
+/// Serves one replica.
 pub(super) struct ReplicaLinkActor {
     link: Option<Link>,
     parts: copy::Sender,
     _exit_guard: ExitGuard,
 }
 
-/// What the link works with.
+/// The state of the link's task.
 pub(super) struct Link {
     node: Arc<Node>,
     gates: Arc<Gates>,
@@ -61,7 +65,7 @@ pub(super) struct Link {
     socket: Stream,
     /// To be sent before anything else.
     unsent: Vec<u8>,
-    /// Received and not looked at.
+    /// Bytes received but not yet parsed.
     unread: Vec<u8>,
     attachment: Attachment,
     parts: copy::Receiver,
@@ -70,22 +74,22 @@ pub(super) struct Link {
     _permit: ConnectionPermit,
 }
 
-/// Why a link has ended.
+/// The reason that a link was closed.
 #[derive(Debug)]
 pub(super) enum LinkError {
-    /// The connection.
+    /// The connection failed.
     Io(io::Error),
-    /// Nothing came for too long.
+    /// Nothing was received within `repl-timeout`.
     Silence,
-    /// More of the stream waits for it than `client-output-buffer-limit` allows, and no file has it.
+    /// The replica's lag exceeds `client-output-buffer-limit`, and the AOF does not cover it.
     TooSlow,
-    /// What waits for it cannot be spilled to disk.
+    /// The pending data could not be spilled to disk.
     Spill(io::Error),
-    /// The stream that it follows is not ours any more.
+    /// This node's replication history has been replaced.
     Restarted,
-    /// There can be no copy now.
+    /// The shard cannot take a snapshot now.
     NoCopy,
-    /// It wanted a copy and has it.
+    /// The client requested only a snapshot, and has received it.
     Served,
 }
 
@@ -110,7 +114,7 @@ impl From<io::Error> for LinkError {
 }
 
 impl ReplicaLinkActor {
-    /// The connection that `attach` hands over.
+    /// Starts a link on the connection in `attach`.
     pub(super) fn open(
         attach: Attach,
         node: Arc<Node>,
@@ -230,7 +234,7 @@ impl Link {
         stream::send(self, offset, lag).await
     }
 
-    /// The replica has the stream of `id` up to `offset`: it goes on there, with the backlog or else with the file.
+    /// Resumes the stream of `id` at `offset`, from the backlog or else from the AOF.
     fn join(&self, id: Id, offset: u64) -> Result<(Id, Option<FileCursor>), OffsetUnavailable> {
         let journal = &self.node.journal;
         match journal.attach(self.replica.id, id, offset) {
@@ -293,6 +297,6 @@ impl Handler<Kill> for ReplicaLinkActor {
 impl Handler<Deliver> for ReplicaLinkActor {
     type Result = ();
 
-    /// A replica subscribes to nothing and waits for nothing.
+    /// A replica's connection never subscribes or blocks.
     fn handle(&mut self, _: Deliver, _: &mut Context<Self>) {}
 }

@@ -28,7 +28,7 @@ struct Segment {
 }
 
 impl Spool {
-    /// Bytes in the queue.
+    /// Returns the number of queued bytes.
     pub(super) fn len(&self) -> u64 {
         self.segments.iter().map(|it| it.written - it.read).sum()
     }

@@ -1,4 +1,4 @@
-//! The stream to a replica: pulled from the journal, as much as the socket takes. Its acknowledgements.
+//! Streams the journal to a replica as fast as its socket accepts it, and reads its acknowledgements.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -19,26 +19,26 @@ use super::lag::Lag;
 use super::{Link, LinkError};
 use crate::actors::shard::messages::Acknowledged;
 
-/// Bytes that are taken from the journal at a time.
+/// Bytes read from the journal at a time.
 const STEP: usize = 256 << 10;
 /// Bytes by which a replica that is behind may catch up before clients get a turn.
 const CATCH_UP: u64 = 1 << 20;
-/// How often the link is looked after.
+/// The interval between checks of the timeout and lag.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// How long replies wait for a connection that takes nothing more.
+/// How long client replies wait for a replica whose socket is full.
 const PATIENCE: Duration = Duration::from_millis(10);
 
-/// What was taken from the journal and has not left.
+/// Bytes read from the journal but not yet sent.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     bytes: Vec<u8>,
     sent: usize,
-    /// Since when the connection has not taken all of it, while somebody may wait for that.
+    /// When the bytes were queued, for as long as client replies may be waiting for them to be sent.
     stands_since: Option<Instant>,
 }
 
-/// Sends the stream from `offset` on until something goes wrong.
+/// Sends the stream from `offset` until an error occurs.
 pub(super) async fn send(
     link: &mut Link,
     mut offset: u64,
@@ -92,7 +92,7 @@ pub(super) async fn send(
             () = written(&link.node, offset), if !writes && lag.reads_file() => {}
             () = too_long(stands_since), if stands_since.is_some() => {
                 outgoing.stands_since = None;
-                // It may be this thread that was late.
+                // Try once more, because the delay may have been on this thread.
                 if !flush(link, &mut outgoing)? {
                     link.node.journal.falls_behind(link.replica.id);
                     link.gates.tell();
@@ -117,14 +117,14 @@ impl Outgoing {
     }
 }
 
-/// Until a connection that stands since then has done so for longer than anybody waits.
+/// Waits until a pending write has been blocked for [`STALL_TIMEOUT`].
 async fn too_long(stands_since: Option<Instant>) {
     if let Some(since) = stands_since {
         sleep_until(since + PATIENCE).await;
     }
 }
 
-/// Until the journal holds something after `offset`; forever without one.
+/// Waits until the journal extends past `offset`, or forever if it is `None`.
 pub(super) async fn more(node: &Node, offset: Option<u64>) {
     poll_fn(
         |task| match offset.is_some_and(|it| node.journal.has_more(it, task.waker())) {
@@ -135,7 +135,7 @@ pub(super) async fn more(node: &Node, offset: Option<u64>) {
     .await;
 }
 
-/// Until the append-only file holds something after `offset`.
+/// Waits until the AOF extends past `offset`.
 async fn written(node: &Node, offset: u64) {
     let journal = &node.journal;
     poll_fn(|task| {
@@ -147,7 +147,7 @@ async fn written(node: &Node, offset: u64) {
     .await;
 }
 
-/// Writes what the socket takes. Returns whether nothing is left.
+/// Writes without blocking. Returns whether everything has been sent.
 fn flush(link: &mut Link, outgoing: &mut Outgoing) -> Result<bool, LinkError> {
     if !outgoing.is_empty() {
         outgoing.sent += write(link, &outgoing.bytes[outgoing.sent..])?;
@@ -170,7 +170,7 @@ pub(super) fn write(link: &mut Link, bytes: &[u8]) -> Result<usize, LinkError> {
     }
 }
 
-/// Reads what the replica has said.
+/// Reads available input from the replica.
 pub(super) fn read(link: &mut Link) -> Result<(), LinkError> {
     link.unread.reserve(4096);
     match link.socket.try_read(&mut link.unread) {
@@ -185,7 +185,7 @@ pub(super) fn read(link: &mut Link) -> Result<(), LinkError> {
     }
 }
 
-/// Takes acknowledgements out of what was read; everything else that a replica says means nothing.
+/// Processes the acknowledgements in the input and returns whether there were any. Other commands are ignored.
 pub(super) fn hear(link: &mut Link, parser: &mut Parser) -> Result<bool, LinkError> {
     let (mut batch, mut acknowledged) = (Batch::default(), false);
     loop {
@@ -218,7 +218,7 @@ pub(super) fn hear(link: &mut Link, parser: &mut Parser) -> Result<bool, LinkErr
     Ok(acknowledged)
 }
 
-/// `REPLCONF ACK offset [FACK offset] [LEAVING]`
+/// Handles `REPLCONF ACK offset [FACK offset] [LEAVING]`. Returns `false` for any other command.
 fn take(link: &Link, args: Args<'_>) -> bool {
     if !args.is(0, "replconf") || !args.is(1, "ack") {
         return false;
@@ -236,7 +236,7 @@ fn take(link: &Link, args: Args<'_>) -> bool {
     true
 }
 
-/// Whether the replica is alive and keeps up.
+/// Checks the replica's timeout and lag.
 fn look_after(link: &Link, offset: u64, lag: &mut Lag, due: Instant) -> Result<(), LinkError> {
     // While this thread was blocked, acknowledgements waited in the socket.
     let blocked_ms = i64::try_from(due.elapsed().as_millis()).unwrap_or(i64::MAX);

@@ -59,6 +59,8 @@ impl Recorder {
         let connections: Vec<[Vec<u8>; 2]> = connections
             .iter()
             .map(|streams| streams.each_ref().map(bytes))
+            // Pub/sub connections have another magic, and their format is pinned by a unit test.
+            .filter(|streams| streams[0].starts_with(b"ALMB"))
             .collect();
         let mut bodies: BTreeMap<String, &[u8]> = BTreeMap::new();
         for frame in connections.iter().flatten().flat_map(|it| frames(it)) {

@@ -1,5 +1,7 @@
-//! What the nodes of a Redis or Valkey cluster knew of it, put together. Each has a file of its own, and some files are older than
-//! others: as in Redis, a node knows best what it was itself, and of two that claim a slot the higher epoch has it.
+//! Rebuilds the topology of a Redis or Valkey cluster from the `nodes.conf` files of its nodes.
+//!
+//! Some files may be stale. As in Redis, a node is authoritative for its own role, and the higher epoch wins a
+//! conflicting slot claim.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,26 +12,26 @@ use crate::nodes_conf::{Known, NodesConf};
 use crate::slot::SlotSet;
 use crate::topology::{Address, Admission, Change, EPOCH_MAX, Kind, Role, Topology};
 
-/// What a node has found in its directory, and where it is reached now.
+/// A node's `nodes.conf` and its current address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdoptedConfig {
     pub conf: NodesConf,
     pub address: Address,
 }
 
-/// The files that are known, by the nodes that they are of.
+/// The files received so far, keyed by the node that wrote them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AdoptedConfigs(BTreeMap<NodeId, AdoptedConfig>);
 
 impl AdoptedConfigs {
-    /// Whether the file says something new.
+    /// Stores a file. Returns whether it is new or has changed.
     pub(crate) fn insert(&mut self, legacy: AdoptedConfig) -> bool {
         let of = legacy.conf.myself;
         let before = self.0.insert(of, legacy);
         before.as_ref() != self.0.get(&of)
     }
 
-    /// Everybody who is in any of the files.
+    /// Returns every node that is listed in any file.
     fn known(&self) -> BTreeSet<NodeId> {
         let files = self.0.values();
         files
@@ -37,7 +39,7 @@ impl AdoptedConfigs {
             .collect()
     }
 
-    /// How many files say this of a node, its own left out; and how many there are.
+    /// Returns `(matching, total)` over the entries for `node` in the other nodes' files.
     fn count(&self, node: NodeId, says: impl Fn(Option<&Known>) -> bool) -> (usize, usize) {
         let others = self.0.iter().filter(|&(&of, _)| of != node);
         let (mut yes, mut all) = (0, 0);
@@ -48,7 +50,7 @@ impl AdoptedConfigs {
         (yes, all)
     }
 
-    /// Whether most of the others had forgotten the node.
+    /// Returns whether a majority of the other files omit the node.
     fn is_forgotten(&self, node: NodeId) -> bool {
         let (forgot, all) = self.count(node, |known| known.is_none());
         2 * forgot > all
@@ -59,15 +61,15 @@ impl AdoptedConfigs {
         2 * failed > all
     }
 
-    /// Who was in the cluster when it was seen last.
+    /// Returns the last known members of the cluster.
     fn members(&self) -> BTreeSet<NodeId> {
         let mut members = self.known();
         members.retain(|&node| !self.is_forgotten(node));
         members
     }
 
-    /// Whose files must be there before anybody goes on: nobody of them can be at work as a node of Redis then. Those may be
-    /// missing that were down already, if others have their slots.
+    /// Returns the nodes whose files are required before adoption proceeds, which ensures that none of them still runs
+    /// Redis. Failed nodes without slots may be missing.
     pub(crate) fn awaited(&self, topology: &Topology) -> BTreeSet<NodeId> {
         let mut awaited = self.members();
         awaited.retain(|&node| {
@@ -76,13 +78,13 @@ impl AdoptedConfigs {
         awaited
     }
 
-    /// What a node was: its own word, or that of the others with the highest epoch.
+    /// Returns the node's entry from its own file, or else the entry with the highest epoch.
     fn place(&self, node: NodeId) -> Option<&Known> {
         let own = self.0.get(&node).and_then(|own| own.conf.nodes.get(&node));
         own.or_else(|| self.latest(node))
     }
 
-    /// The line about a node with the highest epoch; its own before others.
+    /// Returns the node's entry with the highest epoch. Its own file breaks ties.
     fn latest(&self, node: NodeId) -> Option<&Known> {
         let lines = self.0.iter().filter_map(|(&of, legacy)| {
             let known = legacy.conf.nodes.get(&node)?;
@@ -92,7 +94,7 @@ impl AdoptedConfigs {
         latest.map(|(_, _, known)| known)
     }
 
-    /// The cluster as it was: the same nodes, shards and slots. None = the files know nobody.
+    /// Builds a topology with the same nodes, shards and slots. Returns `None` if there are no members.
     pub(crate) fn topology(&self, cluster: ClusterId) -> Option<Topology> {
         let members = self.members();
         let places = members
@@ -105,7 +107,7 @@ impl AdoptedConfigs {
         };
         let mut order: Vec<(NodeId, &Known)> =
             places.iter().map(|(&node, &place)| (node, place)).collect();
-        // Who claims slots with a higher epoch comes before others, and primaries before their replicas.
+        // Slot owners come first, by descending epoch, and primaries precede replicas.
         order.sort_by_key(|of| {
             let (epoch, slots) = claims(of).unzip();
             let owns = slots.is_some_and(|slots: &SlotSet| !slots.is_empty());
@@ -125,7 +127,7 @@ impl AdoptedConfigs {
                 None => drawn.insert(Topology::alone(cluster, shard, admission)),
             };
             if place.primary.is_none() {
-                // Who has a name in a shard that is led already follows there, and brings nothing.
+                // If the shard already has a primary, this fails and the node stays a replica without slots.
                 let slots = slots.clone();
                 let _ = topology.apply(&Change::Bring { node, slots, epoch });
             }
@@ -150,8 +152,8 @@ impl AdoptedConfigs {
         }
     }
 
-    /// Replicas follow whom they have followed, or whom that one follows; a primary that has lost its last slot while it was away
-    /// follows who has it.
+    /// Attaches each replica to the current primary of the node that it replicated from. A primary that lost its last
+    /// slot while it was down becomes a replica of the new owner.
     fn join_primaries(&self, order: &[(NodeId, &Known)], topology: &mut Topology) {
         for &(node, place) in order {
             let lost = match place.primary {
@@ -167,13 +169,13 @@ impl AdoptedConfigs {
             else {
                 continue;
             };
-            // It is refused where the files contradict each other; the node is a primary without slots then.
+            // This fails if the files contradict each other, leaving the node a primary without slots.
             let _ = topology.apply(&Change::Replicate { node, primary });
         }
         self.open_slots(topology);
     }
 
-    /// Moves of slots that were under way go on.
+    /// Restores the MIGRATING and IMPORTING states of slots.
     fn open_slots(&self, topology: &mut Topology) {
         for (&node, legacy) in &self.0 {
             let Some(own) = legacy.conf.nodes.get(&node) else {
@@ -188,7 +190,7 @@ impl AdoptedConfigs {
                 .iter()
                 .map(|(&slot, &from)| Change::MarkImporting { node, slot, from });
             for mark in leaving.chain(coming) {
-                // One that makes no sense any more is left out.
+                // Skip states that are no longer valid.
                 let _ = topology.apply(&mark);
             }
         }
@@ -201,8 +203,8 @@ fn is_owner(topology: &Topology, node: NodeId) -> bool {
     shard.is_some_and(|shard| shard.primary == node && !shard.slots.is_empty())
 }
 
-/// The name of a node's shard. Without one in the files it is called as its first primary; so is that of a primary whose shard
-/// another one leads.
+/// Returns a node's shard ID. It is derived from the node ID if the files have none, or if the node owns slots and its
+/// shard already has another primary.
 fn shard_of(node: NodeId, place: &Known, drawn: Option<&Topology>) -> ShardId {
     let is_led = |shard: &ShardId| drawn.is_some_and(|drawn| drawn.shards().contains_key(shard));
     let is_taken =

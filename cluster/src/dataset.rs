@@ -48,7 +48,7 @@ pub enum Contents {
     Flushed,
 }
 
-/// What a node is doing with its data.
+/// The node's replication activity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Activity {
     Idle,
@@ -65,7 +65,7 @@ pub struct Observation<'a> {
     pub activity: Activity,
     pub history: &'a History,
     pub offset: u64,
-    /// `replica-priority`; 0 = never promote.
+    /// `replica-priority`; 0 prevents promotion.
     pub priority: u32,
 }
 
@@ -146,14 +146,14 @@ impl Dataset {
                     (true, false) => (at(lineage.epoch), true),
                 }
             }
-            // A primary brings its data along when it founds or joins a cluster.
+            // A primary keeps its data when it creates or joins a cluster.
             Provenance::Synced(_) | Provenance::Unsynced if is_primary => (at(0), true),
             Provenance::Synced(_) | Provenance::Unsynced => (Position::default(), false),
         }
     }
 }
 
-/// What a node must save in `quarantine/` before it takes a primary's data.
+/// The data that a node must save in `quarantine/` before it syncs from a primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Divergence {
     /// The primary's history contains everything that the node has.
@@ -193,7 +193,7 @@ mod tests {
         found(&plan).0
     }
 
-    /// The report of node 1.
+    /// Returns the state that node 1 reports.
     fn report(dataset: &mut Dataset, topology: &Topology, activity: Activity, id: u64) -> Own {
         let seen = Observation {
             contents: Contents::Complete,

@@ -1,21 +1,22 @@
 //! Detects two live processes with one node ID, as when a copy of a node's directory is started for a test.
 //!
-//! Every process picks a random [`ProcessId`] and presents it on each bus connection. While a node is connected, other processes
-//! with its ID are refused. The bus then dials the node's address in the topology: the process that answers there is the member.
+//! Every process picks a random [`ProcessId`] and presents it on each bus connection. While a node is connected, other
+//! processes with its ID are refused. The bus then dials the node's address in the topology: the process that responds
+//! there is the member.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::NodeId;
 use crate::switches::{Rule, is_off};
 
-/// Duplicates that are remembered; the oldest is forgotten first.
+/// Maximum number of tracked duplicates; the oldest is evicted first.
 const KNOWN_MAX: usize = 256;
 
 /// Identifies one run of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProcessId(pub [u8; 8]);
 
-/// How a connection came about.
+/// How a connection was established.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
     /// This node dialled the peer's address in the topology.
@@ -24,7 +25,7 @@ pub enum Route {
     Other,
 }
 
-/// What to do with a new connection.
+/// The action to take on a new connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
     Accept,
@@ -47,7 +48,8 @@ pub struct Duplicates {
 }
 
 impl Duplicates {
-    /// Judges a connection from `process`; `established` is the process behind the node's open connections.
+    /// Decides whether to accept a connection from `process`; `established` is the process behind the node's open
+    /// connections.
     pub fn admit(
         &mut self,
         node: NodeId,

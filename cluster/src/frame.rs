@@ -1,5 +1,7 @@
-//! What nodes say to each other. The bus carries the bytes; every frame names the cluster and its generation, and one of
-//! another log is answered, never obeyed.
+//! Messages on the cluster bus.
+//!
+//! Every frame carries a cluster ID and a generation. A frame from another cluster or generation may get a reply, but
+//! never affects the Raft log.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,10 +15,10 @@ use crate::raft::state::{JoinRequest, Request, Unreadable, decode, encode};
 use crate::record::{Generation, Joining};
 use crate::topology::{Address, RaftId, Topology};
 
-/// Of the format below.
+/// Version of the frame format.
 pub const VERSION: u8 = 1;
 
-/// See the module.
+/// A message with its sender, cluster and generation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frame {
     pub version: u8,
@@ -28,54 +30,55 @@ pub struct Frame {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Body {
-    /// CLUSTER MEET: who am I, and who of us joins the other?
+    /// The CLUSTER MEET handshake, which determines the side that joins.
     Hello(Hello),
-    /// Take this node in. Whoever does not lead passes it on. `line` = it is of this cluster, and has heard of that line of it.
+    /// Requests admission; forwarded to the Raft leader. `target_generation` is set by a member that has learned of
+    /// that newer generation of its cluster.
     Join {
         applicant: JoinRequest,
         line: Option<Generation>,
     },
-    /// The node is in, under this name. `join` is that of its request.
+    /// The receiver was admitted with this Raft ID. `join` identifies its request.
     Accepted {
         raft_id: RaftId,
         join: u64,
     },
-    /// The sender was taken in by others, or has left: whoever counts on it by this request of it, or by one before, must let it
-    /// go.
+    /// The sender has left or joined another cluster. A cluster that admitted it by request `join` or an earlier one
+    /// must remove it.
     Elsewhere {
         join: u64,
     },
-    /// Nobody has led the sender for a while: is it still a member?
+    /// The sender has had no Raft leader for a while and checks whether it is still a member.
     Lost {
         raft_id: RaftId,
     },
-    /// The receiver is no member any more.
+    /// The receiver is no longer a member.
     Removed {
         raft_id: RaftId,
     },
-    /// The sender's line of the cluster is higher than the receiver's, or the receiver has no part in it yet.
+    /// The sender's generation is newer than the receiver's, or the receiver has not joined it yet.
     Call,
-    /// The receiver is no member of the higher line that it wants to be taken in by. `join` is that of its request.
+    /// The receiver is not a member of the newer generation that it tried to join. `join` identifies its request.
     Dismissed {
         join: u64,
     },
-    /// A request for the leader.
+    /// A proposal forwarded to the Raft leader.
     Ask(Request),
-    /// A message of the consensus (protobuf).
+    /// A protobuf-encoded Raft message.
     Raft(#[serde(with = "bytes")] Vec<u8>),
-    /// For [`crate::failover`], not for the machine.
+    /// Handled by [`crate::failover`].
     Failover(Box<failover::Message>),
-    /// Whoever listens to the channel at the receiver is to hear this.
+    /// A pub/sub message for the receiver's subscribers.
     Publish(Publish),
-    /// The sender has links to these, who are elsewhere than the log says: there is their bus. Versions before do not read it.
+    /// Bus addresses of connected peers that differ from those in the topology. Earlier releases cannot read this.
     Moved(Vec<(NodeId, SocketAddr)>),
-    /// What the sender has found of the cluster in which Redis had it, which is to go on.
+    /// The sender's `nodes.conf` from the Redis cluster that is being adopted.
     Legacy(Box<AdoptedConfig>),
-    /// Where the sender answers clients of Sentinel. Only who does says so, and versions before do not read it.
+    /// The sender's Sentinel port, sent only if it has one. Earlier releases cannot read this.
     SentinelPort(u16),
-    /// SENTINEL FAILOVER was said to the sender: the receiver, the primary of its group, is to have a replica in its place.
+    /// SENTINEL FAILOVER, forwarded to the group's primary.
     Switch,
-    /// FAILOVER was said to the primary of a replication group.
+    /// A step of the FAILOVER handshake in a replication group.
     Succeed {
         round: u64,
         said: HandOverTerms,
@@ -83,7 +86,7 @@ pub enum Body {
     /// Sent between nodes of a replication group that both have keys: the receiver may join if this history contains its own.
     Dataset {
         hello: Hello,
-        /// As [`History::print`](crate::history::History::print) writes it.
+        /// Encoded by [`History::encode`](crate::history::History::encode).
         history: String,
     },
     /// The primary of a group that has not accepted a write yet asks the receiver to leave, so that all can join another group.
@@ -109,34 +112,33 @@ pub enum Merge {
     Left(ClusterId),
 }
 
-/// By which a primary and its replica agree that the replica asks for its place: one that stood still does not take up what was
-/// offered long ago.
+/// The three-way handshake before a switchover, which keeps a stalled replica from acting on a withdrawn offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HandOverTerms {
-    /// The receiver may have the sender's place.
+    /// The primary offers its role.
     Offered,
-    /// The sender would take it.
+    /// The replica accepts.
     Accepted,
-    /// It is still to have it.
+    /// The primary confirms that the offer is still valid.
     Confirmed,
 }
 
-/// What a node says of itself when it meets another.
+/// A node's introduction to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     pub standing: Standing,
     pub address: Address,
-    /// The receiver's address as it is seen from here: a node does not know its own before somebody tells it.
+    /// The receiver's IP address as the sender sees it. This is how a node learns its own address.
     pub you: Option<IpAddr>,
-    /// The other one has said it first, and waits for this.
+    /// Whether this is the reply to a `Hello`.
     pub is_answer: bool,
-    /// The replication group that the sender is of; none = a cluster. It is left out there, where versions before know no such
-    /// field.
+    /// The sender's replication group. `None` in cluster mode, and then omitted for compatibility with earlier
+    /// releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
 }
 
-/// What decides who joins whom.
+/// The properties of a cluster that determine which side of a MEET joins the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
     pub members: u32,
@@ -145,10 +147,10 @@ pub struct Standing {
     pub epoch: u64,
 }
 
-/// A message of a client.
+/// A pub/sub message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publish {
-    /// To a channel of a shard.
+    /// Whether the channel is a shard channel.
     pub is_shard: bool,
     #[serde(with = "bytes")]
     pub channel: Vec<u8>,
@@ -171,7 +173,7 @@ impl Body {
         }
     }
 
-    /// As CLUSTER INFO counts it.
+    /// Returns the message type used in CLUSTER INFO counters.
     pub fn name(&self) -> &'static str {
         match self {
             Body::Hello(_)
@@ -200,14 +202,14 @@ impl Body {
 }
 
 impl Frame {
-    /// MessagePack.
+    /// Encodes the frame as MessagePack.
     pub fn to_bytes(&self) -> Vec<u8> {
         encode(self)
     }
 
-    /// The error says what is wrong.
+    /// Decodes a frame and checks its version.
     pub fn from_bytes(bytes: &[u8]) -> Result<Frame, String> {
-        // serde reserves up to 1 MiB for each list by its stated length: see first that the elements are there.
+        // serde reserves up to 1 MiB per list based on its declared length, so first check that the elements exist.
         let checked = decode::<IgnoredAny>(bytes).and_then(|_| decode(bytes));
         let frame: Frame = checked.map_err(|Unreadable(reason)| reason)?;
         match frame.version {
@@ -217,7 +219,7 @@ impl Frame {
     }
 }
 
-/// As bytes, not as a sequence of numbers.
+/// Serializes `Vec<u8>` as a byte string instead of a sequence of integers.
 mod bytes {
     use std::fmt;
 

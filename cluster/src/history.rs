@@ -1,7 +1,7 @@
-//! Whose stream it is: the replication id, and the ids that were in force before, with the offsets at which they ended.
+//! Replication history: the current replication ID, and earlier IDs with the offsets at which they ended.
 //!
-//! Redis remembers one id before the present one (`replid2`, `second_repl_offset`); we remember several, so a node that
-//! comes back after several changes still finds the point up to which its own bytes are the common ones.
+//! Redis keeps one earlier ID (`replid2`, `second_repl_offset`). Keeping several lets a node find its divergence point
+//! after several failovers. The span of one ID is called a term.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id_generator::IdGenerator;
 
-/// A replication id: 40 hex digits, new for every term.
+/// A replication ID: 40 hex digits, new for every term.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Id([u8; 20]);
 
@@ -18,15 +18,15 @@ pub struct Id([u8; 20]);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct History {
     id: Id,
-    /// Ids before the present one, with the offset after their last byte.
+    /// Earlier IDs, each with the offset after its last byte.
     earlier: Vec<(Id, u64)>,
 }
 
-/// Terms kept beside the present one.
+/// Maximum number of earlier terms to keep.
 const EARLIER_MAX: usize = 32;
 
 impl Id {
-    /// The id that these random bits give.
+    /// Derives an ID from a random seed.
     pub fn new(seed: u64) -> Self {
         Id(IdGenerator::new(seed).id())
     }
@@ -44,7 +44,7 @@ impl fmt::Debug for Id {
     }
 }
 
-/// A text that is no replication id, or no list of them.
+/// A malformed replication ID or history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BadId;
 
@@ -65,7 +65,7 @@ impl FromStr for Id {
 }
 
 impl History {
-    /// A stream that has had no other id.
+    /// Creates a history with a single ID.
     pub fn new(id: Id) -> Self {
         History {
             id,
@@ -73,32 +73,32 @@ impl History {
         }
     }
 
-    /// The stream of `id`, which has had other ids `earlier`, oldest first, each up to an offset.
+    /// Creates a history from the current ID and the earlier IDs with their end offsets, oldest first.
     pub fn restore(id: Id, earlier: Vec<(Id, u64)>) -> Self {
         History { id, earlier }
     }
 
-    /// The present id.
+    /// Returns the current ID.
     pub fn id(&self) -> Id {
         self.id
     }
 
-    /// The id before, and the offset after its last byte.
+    /// Returns the previous ID and the offset after its last byte.
     pub fn previous(&self) -> Option<(Id, u64)> {
         self.earlier.last().copied()
     }
 
-    /// All ids before the present one, oldest first.
+    /// Returns all earlier IDs, oldest first.
     pub fn earlier(&self) -> &[(Id, u64)] {
         &self.earlier
     }
 
-    /// A new id is in force from `offset` on.
+    /// Switches to a new ID at `offset`.
     pub fn begin(&mut self, id: Id, offset: u64) {
         if id == self.id {
             return;
         }
-        // What a term ended at earlier than a later one began is no term of this stream any more.
+        // Earlier terms cannot extend past the start of the new one.
         for (_, end) in &mut self.earlier {
             *end = (*end).min(offset);
         }
@@ -109,13 +109,13 @@ impl History {
         self.id = id;
     }
 
-    /// All ids up to the offsets at which they ended, for a stream that has come to `end`: what [`History::parse`] reads.
+    /// Formats all IDs with their end offsets for [`History::parse`]. The current term ends at `end`.
     pub fn print(&self, end: u64) -> String {
         let words = self.terms(end).map(|(id, end)| format!("{id}:{end}"));
         words.collect::<Vec<_>>().join(",")
     }
 
-    /// Reads what [`History::print`] wrote: the history, and the offset at which its stream ends.
+    /// Parses the output of [`History::encode`] into the history and its end offset.
     ///
     /// # Errors
     /// The text is malformed, or lists more terms than a node keeps.
@@ -151,7 +151,8 @@ impl History {
         found.map(|(id, _)| id)
     }
 
-    /// The ID under which the last byte before `end` was written. Later terms are empty, as the one that a restart begins.
+    /// Returns the ID under which the last byte before `end` was written. Later terms, such as one started by a
+    /// restart, are empty.
     pub fn last_writer(&self, end: u64) -> Id {
         let found = self.terms(end).find(|&(_, ours)| ours >= end);
         found.map_or(self.id, |(id, _)| id)
@@ -167,8 +168,8 @@ impl History {
         self.earlier.iter().copied().chain([(self.id, end)])
     }
 
-    /// Whether somebody who has the stream of `id` up to `offset` has nothing that this stream does not have. (Whether
-    /// this stream is so long at all is the caller's question.)
+    /// Returns whether the stream of `id` up to `offset` is a prefix of this one. The caller must check `offset`
+    /// against the current end.
     pub fn allows(&self, id: Id, offset: u64) -> bool {
         let mut earlier = self.earlier.iter().rev();
         id == self.id || earlier.any(|(old, end)| *old == id && offset <= *end)
@@ -208,7 +209,7 @@ mod tests {
     fn two_streams_find_where_they_parted() {
         let mut stays = History::new(Id::new(1));
         let mut deposed = stays.clone();
-        // One went on alone up to 900, and came back under an id of its own.
+        // The old primary continued alone up to 900, then restarted with a new ID.
         stays.begin(Id::new(2), 800);
         deposed.begin(Id::new(3), 900);
         assert_eq!(stays.common(1500, &deposed, 950), Some(800));

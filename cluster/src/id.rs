@@ -1,14 +1,14 @@
-//! Names that never change: of a node, of a shard, of a whole cluster.
+//! Stable identifiers of nodes, shards and clusters.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Bytes of a name; clients see twice as many hexadecimal digits.
+/// Length of an ID in bytes. Clients see it as hex.
 const BYTES: usize = 20;
 
-/// A text that is no name.
+/// The error for a malformed ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotAnId;
 
@@ -19,17 +19,16 @@ macro_rules! ids {
         pub struct $name([u8; BYTES]);
 
         impl $name {
-            /// The caller supplies the randomness.
+            /// Creates an ID from random bytes that the caller supplies.
             pub const fn new(random: [u8; BYTES]) -> $name {
                 $name(random)
             }
 
-            /// The bytes that it was made of.
             pub const fn bytes(self) -> [u8; BYTES] {
                 self.0
             }
 
-            /// The 40 digits.
+            /// Formats the ID as 40 hex digits.
             pub fn to_hex(self) -> String {
                 self.to_string()
             }
@@ -55,7 +54,7 @@ macro_rules! ids {
         impl FromStr for $name {
             type Err = NotAnId;
 
-            /// Digits of either case, as many as there must be.
+            /// Parses exactly 40 hex digits of either case.
             fn from_str(text: &str) -> Result<$name, NotAnId> {
                 read(text).map($name)
             }
@@ -64,11 +63,11 @@ macro_rules! ids {
 }
 
 ids! {
-    /// A node, from its first start to `CLUSTER RESET HARD`.
+    /// Identifies a node from its first start until `CLUSTER RESET HARD`.
     NodeId
-    /// A primary with its replicas, whoever leads them.
+    /// Identifies a primary and its replicas, across failovers.
     ShardId
-    /// All that share one log; every frame between nodes carries it.
+    /// Identifies the nodes that share a Raft log. Every frame carries it.
     ClusterId
 }
 

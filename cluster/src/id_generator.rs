@@ -1,4 +1,4 @@
-//! Names for what is new. SplitMix64 (Steele, Lea, Flood 2014): the caller's seed decides everything.
+//! Deterministic ID generation from a seed, using SplitMix64 (Steele, Lea, Flood 2014).
 
 #[derive(Debug)]
 pub(crate) struct IdGenerator(u64);
@@ -16,7 +16,7 @@ impl IdGenerator {
         mixed ^ (mixed >> 31)
     }
 
-    /// Bytes for a name.
+    /// Returns the bytes of a new ID.
     pub(crate) fn id(&mut self) -> [u8; 20] {
         let mut bytes = [0; 20];
         for chunk in bytes.chunks_mut(8) {

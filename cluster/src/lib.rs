@@ -1,25 +1,26 @@
-//! The cluster's state machine: one ordered log holds the topology.
+//! The cluster's state machine: a Raft log that stores the topology.
 //!
 //! ```text
 //!                       ┌────────────────── machine ──────────────────┐
-//!   events ───────────▶ │ raft/   log, votes, members (RawNode)        │ ──▶ effects, in order:
-//!   (ticks, frames,     │    │ committed entries                       │     persist, then send,
-//!    proposals,         │    ▼                                         │     then tell
-//!    "persisted")       │ topology/   who there is, who leads which    │
-//!                       │    │        shard, who owns which slot       │
-//!                       │    ▼                                         │
-//!                       │ view/   routing; NODES, SLOTS, SHARDS, INFO  │
+//!   events ───────────▶ │ raft/   log, votes, members (RawNode)       │ ──▶ effects, in order:
+//!   (ticks, frames,     │    │ committed entries                      │     persist, then send,
+//!    proposals,         │    ▼                                        │     then notify
+//!    "persisted")       │ topology/   membership, roles and           │
+//!                       │    │        slot ownership                  │
+//!                       │    ▼                                        │
+//!                       │ view/   routing; NODES, SLOTS, SHARDS, INFO │
 //!                       └─────────────────────────────────────────────┘
 //!
-//!   failover/   the second machine, with a clock: who is heard, who may act as primary, who follows one that is gone
-//!   bootstrap/  when a new node joins others, and when a new group accepts its first write
-//!   dataset.rs  which data a node holds, and what it must quarantine before a resync; history.rs has the replication IDs
+//!   failover/       a second, time-driven state machine: failure detection, leases and replica promotion
+//!   bootstrap/      when a new node joins its peers, and when a new group accepts its first write
+//!   dataset.rs      which data a node holds, and what it must quarantine before a resync
+//!   history.rs      replication IDs
 //!   switchover.rs   FAILOVER in a replication group
 //!   duplicates.rs   two processes with one node ID
 //! ```
 //!
-//! Architecture invariant: `cluster` knows no clock, no randomness, no file, no socket, no actor. Events carry time and
-//! randomness as numbers; the same events give the same effects.
+//! Architecture invariant: `cluster` uses no clock, RNG, file, socket or actor. Events carry time and randomness as
+//! numbers, so the same events always produce the same effects.
 
 pub mod adoption;
 pub mod bootstrap;

@@ -1,5 +1,6 @@
-//! `nodes.conf`: the file in which a node of Redis or Valkey keeps what it knows of its cluster. This node writes one of the same
-//! form for people, with a mark in its last line: it is never read again.
+//! `nodes.conf`, the cluster configuration file of Redis and Valkey.
+//!
+//! Almandine exports the same format for operators. A marker on the last line keeps an export from being adopted.
 //!
 //! ```text
 //!   <id> <ip>:<port>@<bus port>[,<hostname>][,<name>=<value>]... <flags> <primary> <ping> <pong> <epoch> <link> [<slots>]...
@@ -16,56 +17,56 @@ use crate::slot::{Slot, SlotSet};
 use crate::topology::{Address, EPOCH_MAX};
 use crate::view::View;
 
-/// Names the copy as one of ours; servers of others leave out what they do not know.
+/// Marks a file as our export. Redis and Valkey skip unknown variables.
 const MARK: &str = "almandine";
 const MARK_VERSION: u8 = 1;
-/// Between the port for clients and that for nodes, if the file does not say it.
+/// Default offset from the client port to the bus port.
 const BUS_OFFSET: u16 = 10_000;
-/// Words of a line before the first slots.
+/// Number of fields before the slots.
 const FIELDS: usize = 8;
 
-/// What a file is.
+/// The kind and contents of a parsed file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
-    /// It says nothing: servers make it before they write to it.
+    /// An empty file; servers create it before they write to it.
     Nothing,
-    /// The copy that this node writes for people.
+    /// A file exported by Almandine.
     Copy,
-    /// What a node of Redis or Valkey knows.
+    /// A file written by Redis or Valkey.
     Foreign(NodesConf),
 }
 
-/// What one node of a Redis or Valkey cluster knew of it.
+/// One Redis or Valkey node's view of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodesConf {
-    /// Whose file it is; one of `nodes`.
+    /// The node that wrote the file; always a key of `nodes`.
     pub myself: NodeId,
     pub nodes: BTreeMap<NodeId, Known>,
     pub current_epoch: u64,
 }
 
-/// One line.
+/// One node's line in the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Known {
     pub address: Address,
-    /// Redis 7.0 has no such names.
+    /// Absent in Redis 7.0.
     pub shard: Option<ShardId>,
-    /// Whom it follows; none = it is a primary.
+    /// The node's primary, or `None` if it is a primary.
     pub primary: Option<NodeId>,
-    /// Most primaries have agreed that it is down.
+    /// The `fail` flag: a majority of the primaries agreed that the node is down.
     pub is_failed: bool,
     pub epoch: u64,
     pub slots: SlotSet,
-    /// Slots that are on their way from here to a node; only in the line of the file's own node.
+    /// Migrating slots and their targets. Only present on the `myself` line.
     pub migrating: BTreeMap<Slot, NodeId>,
-    /// Slots that are on their way here.
+    /// Importing slots and their sources.
     pub importing: BTreeMap<Slot, NodeId>,
 }
 
-/// What is wrong with a file.
+/// An error in a `nodes.conf` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParseError {
-    /// Counted from 1; 0 = the file as a whole.
+    /// The 1-based line number, or 0 for the file as a whole.
     pub line: usize,
     pub what: &'static str,
 }
@@ -81,16 +82,16 @@ impl fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// The copy for people of what a node shows. Redis can be started with it.
+/// Formats a node's view as a `nodes.conf` that Redis can start from.
 pub fn write(view: &View<'_>) -> String {
     let (nodes, epoch) = (view.nodes(), view.topology.current_epoch);
     format!("{nodes}vars currentEpoch {epoch} lastVoteEpoch 0 {MARK} {MARK_VERSION}\n")
 }
 
-/// Reads a file.
+/// Parses a file.
 ///
 /// # Errors
-/// It is none that Redis or Valkey would read, or has numbers that no cluster has.
+/// Redis or Valkey would reject the file, or a number is out of range.
 pub fn read(text: &str) -> Result<Found, ParseError> {
     let mut reading = Reading::default();
     for (number, line) in (1..).zip(text.lines()) {
@@ -134,7 +135,7 @@ impl Reading {
         };
         let id: NodeId = id.parse().map_err(|_| "this is no node's id")?;
         let flags: Vec<&str> = flags.split(',').collect();
-        // Nodes that had just been met were not known by their names.
+        // Nodes in handshake state have only temporary IDs.
         if flags.contains(&"handshake") {
             return Ok(());
         }
@@ -191,7 +192,7 @@ fn read_epoch(text: &str) -> Result<u64, &'static str> {
     epoch.ok_or("this is no epoch")
 }
 
-/// `ip:port@bus-port`, and what stands behind it, separated by commas.
+/// Parses `ip:port@bus-port` and the comma-separated fields after it.
 fn read_address(text: &str) -> Result<(Address, Option<ShardId>), &'static str> {
     let mut parts = text.split(',');
     let place = parts.next().unwrap_or_default();
@@ -232,7 +233,7 @@ fn read_address(text: &str) -> Result<(Address, Option<ShardId>), &'static str> 
     Ok((address, shard))
 }
 
-/// `5`, `5-9`, `[5->-id]` or `[5-<-id]`.
+/// Parses `5`, `5-9`, `[5->-id]` or `[5-<-id]`.
 fn read_slots(text: &str, known: &mut Known) -> Option<()> {
     let slot = |text: &str| Slot::try_from(text.parse::<u16>().ok()?).ok();
     if let Some(open) = text.strip_prefix('[') {

@@ -1,11 +1,11 @@
-//! What is durable of the machine: few keys with a value each, written together or not at all unless they are independent.
+//! The state machine's records in the metadata store. A batch is written atomically unless its writes are independent.
 //!
 //! ```text
-//!   d             where its data comes from, and its last takeover; earlier releases ignore this key
-//!   i             who this node is, and which log it belongs to
-//!   h             the term, the vote, the commit index (protobuf, as the consensus has it)
-//!   s             the state at one index, with the members at that index and where the log begins
-//!   e<index>      one entry of the log (protobuf); the index in eight bytes, the highest first
+//!   d             dataset provenance and the last takeover; earlier releases ignore this key
+//!   i             the node's identity, cluster and generation
+//!   h             Raft hard state: term, vote and commit index (protobuf)
+//!   s             snapshot: the state and membership at one index, and the compaction point
+//!   e<index>      one log entry (protobuf); the index is eight bytes, big-endian
 //! ```
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use crate::raft::{Log, Stored};
 use crate::switches::{Rule, is_off};
 use crate::topology::{Address, Kind, RaftId};
 
-/// A key, and its new value; none = it goes.
+/// A key and its new value. `None` deletes the key.
 pub type Write = (Vec<u8>, Option<Vec<u8>>);
 
 /// All keys with their values.
@@ -33,42 +33,43 @@ const HARD: &[u8] = b"h";
 const STATE: &[u8] = b"s";
 const ENTRY: u8 = b'e';
 
-/// A line of history of one cluster: a forced failover begins a new one. The higher wins.
+/// Identifies one Raft history of a cluster. A failover forced without a quorum starts a new generation, and the higher
+/// one wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Generation {
     pub counter: u64,
     pub maker: NodeId,
 }
 
-/// A node asks to be taken in, until it is: others may have counted it in already.
+/// A pending join. It is retried until it succeeds, because the other cluster may already have admitted the node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joining {
-    /// Whom it asks.
+    /// The node that the request is sent to.
     pub by: NodeId,
     pub address: Address,
 }
 
-/// See the module.
+/// A node's persistent identity and join state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub node: NodeId,
     pub kind: Kind,
-    /// Of its own, should it lead one.
+    /// The ID for a shard that this node creates.
     pub shard: ShardId,
     pub cluster: ClusterId,
     pub generation: Generation,
     pub raft_id: RaftId,
-    /// How often it asked to be taken in somewhere.
+    /// Number of joins that the node has requested.
     pub join: u64,
     pub joining: Option<Joining>,
-    /// Who took it in: the only one it knows before its log begins.
+    /// The node that admitted this one, and its only known peer until it receives the log.
     pub sponsor: Option<Joining>,
-    /// The highest line of its cluster that it has heard of, if that is not its own: the node has no part in its own any more,
-    /// and asks to be taken in there.
+    /// The highest known generation of the cluster, if newer than `generation`. The node then abandons its own and
+    /// tries to join that one.
     pub superior: Option<Generation>,
-    /// How often it was started.
+    /// How many times the node has been started.
     pub start: u64,
-    /// The replication group that this is; none = a cluster. It is left out there, where versions before know no such field.
+    /// The replication group's name. `None` in cluster mode, and then omitted for compatibility with earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
 }
@@ -98,7 +99,7 @@ struct Image {
     state: State,
 }
 
-/// Why records are not those of a machine. A node with such records must not take part under its old name.
+/// The stored records are invalid. The node must not participate under its old Raft ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damaged(pub String);
 
@@ -135,7 +136,7 @@ pub(crate) fn read_notes(records: &Records) -> Result<Notes, Damaged> {
     Ok(notes.map_err(|error| Damaged(error.0))?.unwrap_or_default())
 }
 
-/// The state as it is applied now.
+/// Encodes a snapshot of the applied state.
 pub(crate) fn of_state(log: &Log) -> Write {
     let image = Image {
         applied: log.applied(),
@@ -155,7 +156,7 @@ pub(crate) fn of_hard(hard: &HardState) -> Write {
     (HARD.to_vec(), Some(protobuf(&hard)))
 }
 
-/// What a turn of the consensus has to keep. `held` = the indexes whose entries are durable before; it is brought up to date.
+/// Returns the writes that persist `changes`, and updates `persisted`, the index range of the stored entries.
 pub(crate) fn of_turn(stored: &Stored, log: &Log, held: &mut std::ops::Range<u64>) -> Vec<Write> {
     let mut writes = Vec::new();
     if stored.is_restored {
@@ -178,8 +179,8 @@ pub(crate) fn of_turn(stored: &Stored, log: &Log, held: &mut std::ops::Range<u64
     writes
 }
 
-/// Whether each write of [`of_turn`] is right without the others: one entry behind those that are `held`, and a commit index
-/// among these.
+/// Returns whether each write of [`log_writes`] is valid by itself: one entry appended after `persisted`, and a commit
+/// index that does not cover it.
 pub(crate) fn is_independent(stored: &Stored, held: &std::ops::Range<u64>) -> bool {
     let is_appended = matches!(stored.entries.as_slice(), [entry] if entry.index == held.end);
     let commit = stored.hard.as_ref().map_or(0, |hard| hard.commit);
@@ -190,7 +191,7 @@ pub(crate) fn without_entries(indexes: std::ops::Range<u64>) -> impl Iterator<It
     indexes.map(|index| (key(index), None))
 }
 
-/// Who the node is and its log, with the indexes of the entries that are durable.
+/// Loads the identity, the log and the index range of the stored entries.
 pub(crate) fn read(records: &Records) -> Result<(Identity, Log, std::ops::Range<u64>), Damaged> {
     let find = |name: &[u8]| {
         let missing = || Damaged(format!("record '{}' is missing", name.escape_ascii()));
@@ -216,7 +217,7 @@ pub(crate) fn read(records: &Records) -> Result<(Identity, Log, std::ops::Range<
         entries.push(entry);
     }
     let end = first + entries.len() as u64;
-    // The commit index may be a write behind: everything applied was committed.
+    // The stored commit index may lag, but every applied entry was committed.
     hard.commit = hard.commit.max(image.applied);
     if image.applied < image.floor.0 || hard.commit >= end {
         return Err(Damaged(format!(

@@ -1,11 +1,11 @@
-//! Why the cluster does not do what a client has asked for. The engine has the error reply for each.
+//! Reasons why a cluster command fails. The engine maps each to an error reply.
 
 use std::fmt;
 
 use crate::id::{NodeId, ShardId};
 use crate::slot::Slot;
 
-/// Why a change was not made, or is not known to be made. Never stored and never sent to another node.
+/// Why a change failed, or why its outcome is unknown. Never stored or sent to another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
     // Slots
@@ -23,45 +23,45 @@ pub enum Refusal {
     TargetIsMyself,
     /// The other end of a migration is a replica.
     TargetIsReplica,
-    /// The other end of a migration is no member with data.
+    /// The other end of a migration is unknown or a witness.
     UnknownTarget(NodeId),
 
     // Members
-    /// It is no member, or a witness where clients see none.
+    /// The node is not a member, or is a witness, which clients cannot see.
     UnknownNode(NodeId),
     /// The topology has no such shard.
     UnknownShard(ShardId),
-    /// This subcommand of CLUSTER was sent to a node that leads no shard.
+    /// This CLUSTER subcommand was sent to a node that is not a primary.
     OnlyPrimaries(&'static str),
-    /// The replicas of a replica were asked for.
+    /// CLUSTER REPLICAS names a replica.
     NotPrimary,
-    /// A node is to follow itself.
+    /// A node cannot replicate from itself.
     ReplicatesItself,
-    /// A node is to follow a replica.
+    /// A node cannot replicate from a replica.
     ReplicatesReplica,
-    /// A primary with slots is to become a replica.
+    /// A primary with slots cannot become a replica.
     NotEmpty,
-    /// A witness is to follow or to lead.
+    /// A witness cannot be a replica or a primary.
     Witness,
     /// CLUSTER FORGET names the node that it was sent to.
     ForgetsItself,
     /// CLUSTER FORGET names the primary of that node.
     ForgetsPrimary,
-    /// A cluster has at least one member.
+    /// The last member cannot be removed.
     LastNode,
-    /// Its slots would be left without an owner.
+    /// Removing the node would leave its slots without an owner.
     OwnsSlots(NodeId),
-    /// Of a primary outside the cluster.
+    /// The host name of an external primary is too long.
     HostTooLong,
-    /// Of a member's announced address.
+    /// A member's announced hostname is invalid.
     BadHostname,
 
     // Epochs
-    /// Above the highest epoch.
+    /// The epoch exceeds the maximum.
     InvalidEpoch(u64),
-    /// Only a node that is alone chooses its epoch.
+    /// The epoch can only be set on a node that has no peers.
     EpochOfMember,
-    /// An epoch is chosen once.
+    /// The node's epoch is already non-zero.
     EpochIsSet,
     /// The highest epoch is in use.
     EpochsExhausted,
@@ -79,7 +79,7 @@ pub enum Refusal {
     },
     /// The candidate of a promotion belongs to another shard.
     NotInShard(NodeId, ShardId),
-    /// An in-sync set names a node that is no replica of the shard.
+    /// An in-sync set names a node that is not a replica of the shard.
     NotReplicaOf(NodeId, ShardId),
     /// An in-sync set was proposed for asynchronous replication.
     InSyncWithoutAcks,
@@ -87,25 +87,25 @@ pub enum Refusal {
     CandidateNotInSync(NodeId, ShardId),
 
     // Planned failovers
-    /// A failover was asked of a node that is no replica.
+    /// A failover was requested on a node that is not a replica.
     NotReplica,
     /// The replica's shard is not in its topology.
     UnknownPrimary,
-    /// The primary cannot be asked to pause.
+    /// The primary is unreachable or impaired.
     PrimaryDown,
     /// This replica is not in the in-sync set.
     NotInSync,
-    /// This replica has asked its primary already.
+    /// This replica is already running a failover.
     FailoverInProgress,
     /// The primary did not agree to pause.
     PrimaryDeclined,
     /// The primary has resumed writes.
     PrimaryAborted,
-    /// By CLUSTER FAILOVER ABORT on this replica.
+    /// CLUSTER FAILOVER ABORT was run on this replica.
     Aborted,
     /// A third node was promoted in the meantime.
     PrimaryChanged,
-    /// The primary never said at which offset it paused.
+    /// The primary never reported its pause offset.
     PauseTimedOut,
     /// The replica never reached the primary's offset.
     CatchUpTimedOut,
@@ -127,11 +127,11 @@ pub enum Refusal {
     Removed,
     /// This node has not received the log yet.
     JustJoined,
-    /// A shard without slots is no reason to leave the majority.
+    /// The shard has no slots, so a new generation is not justified.
     NoSlotsToTake,
     /// A later generation of the log is known to exist.
     Superseded,
-    /// So many voters may have committed entries without this node.
+    /// There are this many voters, so entries may have been committed without this node.
     NoQuorum(usize),
     /// A learner's log may be behind.
     NotVoter,
@@ -147,7 +147,7 @@ pub enum Refusal {
     // Joining and leaving
     /// The node is standalone.
     Disabled,
-    /// Protected mode keeps nodes of other machines off the bus.
+    /// Protected mode refuses bus connections from other hosts.
     BusProtected,
     /// The list of pending CLUSTER MEETs is full.
     TooManyMeets,
@@ -157,9 +157,9 @@ pub enum Refusal {
     MergeConflict,
     /// CLUSTER MEET names a host that does not resolve; holds `host:port`.
     UnknownHost(String),
-    /// The other node answers, but its admission was not committed.
+    /// The other node responded, but its admission was not committed.
     JoinTimedOut,
-    /// The other node never answered.
+    /// The other node never responded.
     BusUnreachable,
     /// A CLUSTER RESET is pending.
     AlreadyResetting,
@@ -175,14 +175,14 @@ pub enum Refusal {
     Uncommitted,
     /// The entry was applied, but not by this node.
     OutcomeUnknown,
-    /// The change looks made here, but this node may be behind.
+    /// The change appears to be applied, but this node's state may be stale.
     Unconfirmed,
 }
 
-/// Why two nodes that have met stay apart.
+/// Why two nodes cannot merge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The other one is of this group, or of a cluster, and this one is not.
+    /// The peer belongs to a different replication group; `None` means that it is in cluster mode.
     Stranger { theirs: Option<String> },
     /// Both have keys, and those of one would be lost.
     Keys,

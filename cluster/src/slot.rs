@@ -1,7 +1,7 @@
-//! Which of the 16384 slots a key belongs to, and sets of slots.
+//! Hash slots and slot sets.
 //!
-//! Slot = CRC16/XMODEM of the key modulo 16384; of a key with `{...}` only what stands between the first `{` and the next `}`
-//! counts, unless that is nothing (the hash tags of the Redis cluster specification).
+//! A key's slot is its CRC16/XMODEM modulo 16384. If the key has a non-empty hash tag (between the first `{` and the
+//! next `}`), only the tag is hashed, as in the Redis cluster specification.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -11,18 +11,18 @@ use memchr::memchr;
 use serde::de::{Error, SeqAccess, Unexpected, Visitor};
 use serde::{Deserialize, Serialize};
 
-/// Slots of a cluster.
+/// Number of hash slots.
 pub const SLOTS: usize = 16384;
 const WORDS: usize = SLOTS / 64;
 
 static CRC: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
 
-/// One of the slots; always below [`SLOTS`].
+/// A hash slot; always below [`SLOTS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u16", into = "u16")]
 pub struct Slot(u16);
 
-/// A number that is no slot.
+/// The error for an out-of-range slot number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotASlot;
 
@@ -59,22 +59,22 @@ impl fmt::Display for Slot {
 }
 
 impl Slot {
-    /// Of a key.
+    /// Returns the slot of a key.
     pub fn of(key: &[u8]) -> Slot {
         Slot(CRC.checksum(hashed(key)) % SLOTS as u16)
     }
 
-    /// The slot of all keys that begin with `prefix`, if it has a whole hash tag.
+    /// Returns the slot of all keys that start with `prefix`, if it contains a complete hash tag.
     pub fn of_prefix(prefix: &[u8]) -> Option<Slot> {
         (hashed(prefix).len() < prefix.len()).then(|| Slot::of(prefix))
     }
 
-    /// All of them, in order.
+    /// Returns all slots in ascending order.
     pub fn all() -> impl Iterator<Item = Slot> {
         (0..SLOTS as u16).map(Slot)
     }
 
-    /// As an index of an array of [`SLOTS`].
+    /// Returns the slot as an index into an array of length [`SLOTS`].
     #[inline]
     pub fn index(self) -> usize {
         usize::from(self.0)
@@ -103,12 +103,12 @@ impl Default for SlotSet {
 }
 
 impl SlotSet {
-    /// Every slot.
+    /// Returns the set of all slots.
     pub fn full() -> SlotSet {
         SlotSet(Box::new([u64::MAX; WORDS]))
     }
 
-    /// Whether it was not in before.
+    /// Adds a slot. Returns whether it was absent.
     pub fn insert(&mut self, slot: Slot) -> bool {
         let word = &mut self.0[slot.index() / 64];
         let before = *word;
@@ -126,7 +126,7 @@ impl SlotSet {
         }
     }
 
-    /// Whether it was in before.
+    /// Removes a slot. Returns whether it was present.
     pub fn remove(&mut self, slot: Slot) -> bool {
         let word = &mut self.0[slot.index() / 64];
         let before = *word;
@@ -153,27 +153,27 @@ impl SlotSet {
         pairs.all(|(mine, theirs)| mine & theirs == 0)
     }
 
-    /// Takes out what is in `other`.
+    /// Removes all slots in `other`.
     pub fn subtract(&mut self, other: &SlotSet) {
         for (mine, theirs) in self.0.iter_mut().zip(other.0.iter()) {
             *mine &= !theirs;
         }
     }
 
-    /// Puts in what is in `other`.
+    /// Adds all slots in `other`.
     pub fn unite(&mut self, other: &SlotSet) {
         for (mine, theirs) in self.0.iter_mut().zip(other.0.iter()) {
             *mine |= theirs;
         }
     }
 
-    /// In ascending order.
+    /// Iterates in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Slot> {
         let words = (0..).step_by(64).zip(self.0.iter());
         words.flat_map(|(first, &word)| bits(word).map(move |bit| Slot(first + bit)))
     }
 
-    /// Maximal ranges in ascending order: the one canonical way to write a set.
+    /// Returns the canonical form of the set: maximal ranges in ascending order.
     pub fn ranges(&self) -> Vec<RangeInclusive<u16>> {
         let mut ranges: Vec<RangeInclusive<u16>> = Vec::new();
         for (first, &word) in (0u16..).step_by(64).zip(self.0.iter()) {
@@ -189,7 +189,7 @@ impl SlotSet {
     }
 }
 
-/// The places of the ones, the lowest first.
+/// Returns the positions of the set bits, lowest first.
 fn bits(mut word: u64) -> impl Iterator<Item = u16> {
     std::iter::from_fn(move || {
         let bit = word.trailing_zeros() as u16;
@@ -198,7 +198,7 @@ fn bits(mut word: u64) -> impl Iterator<Item = u16> {
     })
 }
 
-/// The first and the last place of each run of ones, the lowest first.
+/// Returns the first and last position of each run of set bits, lowest first.
 fn runs(mut word: u64) -> impl Iterator<Item = (u16, u16)> {
     std::iter::from_fn(move || {
         let from = word.trailing_zeros();
@@ -231,7 +231,7 @@ impl fmt::Debug for SlotSet {
     }
 }
 
-/// As its ranges: few numbers for what clusters have.
+/// Serializes as ranges, which is compact for typical clusters.
 impl Serialize for SlotSet {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let ranges = self.ranges();
@@ -239,7 +239,7 @@ impl Serialize for SlotSet {
     }
 }
 
-/// Only what [`SlotSet::ranges`] writes is read: a hostile peer cannot name the same slots again and again.
+/// Accepts only the canonical form of [`SlotSet::ranges`], so a hostile peer cannot repeat ranges.
 impl<'de> Deserialize<'de> for SlotSet {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<SlotSet, D::Error> {
         deserializer.deserialize_seq(Ranges)

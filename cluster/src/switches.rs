@@ -1,62 +1,61 @@
-//! Switches that only the simulator has: each turns one rule off that keeps the machine safe, and the simulator must notice.
+//! Mutation switches for the simulator. Each disables one safety rule, and the simulator must detect the result.
 //!
-//! Without the feature `switches`, which only the crate of tests asks for, there is nothing to turn: every rule holds, and the
-//! compiler knows it.
+//! Only the test crate enables the `switches` feature. Without it, every rule is on and the checks compile away.
 
-/// A rule that keeps the machine safe.
+/// A safety rule that the simulator can disable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule {
-    /// Nothing is sent before what it rests on is durable.
+    /// No message is sent before the state that it depends on is durable.
     PersistThenSend,
-    /// A vote is not forgotten.
+    /// Raft votes are persisted.
     VotesAreKept,
-    /// A new line begins with the whole log, also with what is not known as decided.
+    /// A new generation keeps the entire log, including entries not known to be committed.
     TailsAreKept,
-    /// FORCE begins a line only where nothing that was decided can be missing.
+    /// FORCE starts a generation only if no committed entry can be missing.
     ForceLosesNothing,
-    /// A node that has lost its log gets another name in it.
+    /// A node that has lost its log gets a new Raft ID.
     NamesAreNew,
-    /// A request is carried out once, however often it arrives.
+    /// A request is applied at most once.
     RequestsCountOnce,
-    /// A frame of another line is not obeyed.
+    /// Frames from another generation do not affect the log.
     LinesAreApart,
-    /// A new log is told of when it is durable.
+    /// A new log is announced only once it is durable.
     LogsAreDurable,
     /// A failover raises the epoch of its shard.
     PromotionsRaiseEpochs,
-    /// A failover that was decided for an older epoch is refused.
+    /// A promotion proposed for an older epoch is refused.
     PromotionsNameEpochs,
-    /// A shard that has promised to lose nothing is led by who has it all.
+    /// In durable mode only in-sync replicas are promoted.
     SuccessorsAreInSync,
-    /// What is not applied stays in the log.
+    /// Compaction keeps unapplied entries.
     CompactionKeepsTheRest,
-    /// Only who has asked a majority knows what is decided.
+    /// A node considers itself up to date only after a ReadIndex.
     CurrencyIsAsked,
-    /// What seems to be made already may have been changed again: a majority knows.
+    /// A change that appears to be applied already is confirmed with a quorum, since it may have been reverted.
     MadeIsConfirmed,
-    /// A primary acts no longer than its lease.
+    /// A primary stops serving when its lease expires.
     LeasesEnd,
     /// A lease is granted by a majority.
     LeasesNeedMajorities,
     /// A voter extends one node's lease of a shard at a time.
     LeasesAreExclusive,
-    /// A voter that has just started has forgotten its grants, and makes none.
+    /// A restarted voter waits one grant period before it grants a lease.
     StartersGrantNothing,
-    /// A voter lets nobody replace a primary that may have a lease by its word.
+    /// A voter acknowledges a fence only after its grant has expired.
     FencesOutlastLeases,
     /// A primary is replaced when a majority no longer extends its lease.
     FencesNeedMajorities,
-    /// Of two, a primary stops when its log names another, though it does not know yet whether that is decided.
+    /// With two voters, a primary stops serving as soon as its log contains its demotion, committed or not.
     TailsDepose,
-    /// Who starts again waits for everybody who may be in sync by what it has forgotten.
+    /// A restarted primary waits for every replica that a forgotten proposal may add to the in-sync set.
     ForgottenAreAwaited,
-    /// What a primary has not acknowledged when it is deposed it never will.
+    /// A demoted primary never acknowledges its pending writes.
     DeposedGiveUp,
-    /// Who has lost data does not lead those who have it.
+    /// A node that has lost data is not primary while another member has that data.
     LeadersAreWhole,
-    /// A primary hands over to a replica that has everything.
+    /// A handover waits until the replica has caught up.
     HandOversCatchUp,
-    /// A link that is lost does not show that the process at its other end has ended.
+    /// A lost link is not taken as proof that the peer has exited.
     LostLinksProveNothing,
     /// A replica is not promoted before its first sync has completed.
     ReplicasSyncFirst,
@@ -84,7 +83,7 @@ pub enum Rule {
     ImpairedPrimariesStepDown,
 }
 
-/// All of them.
+/// Every [`Rule`].
 #[cfg(feature = "switches")]
 pub const RULES: [Rule; 38] = [
     Rule::PersistThenSend,
@@ -146,11 +145,11 @@ mod state {
 
     use super::Rule;
 
-    /// How this thread's machines differ from those of the product.
+    /// Overrides for the state machines on this thread.
     #[derive(Debug, Clone, Copy, Default)]
     pub struct Switches {
         pub off: Option<Rule>,
-        /// Entries beyond which a log is shortened.
+        /// The compaction threshold, in entries.
         pub log_max: Option<usize>,
     }
 
@@ -158,7 +157,7 @@ mod state {
         static SWITCHES: Cell<Switches> = const { Cell::new(Switches { off: None, log_max: None }) };
     }
 
-    /// For all machines of this thread from now on.
+    /// Sets the overrides for this thread.
     pub fn set(switches: Switches) {
         SWITCHES.set(switches);
     }

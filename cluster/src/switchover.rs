@@ -20,7 +20,7 @@ const PATIENCE_MS: u64 = 2000;
 /// How long a replica waits for the confirmation.
 const CONFIRMATION_MS: u64 = 500;
 
-/// What a client asks for.
+/// A client's switchover request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Switch {
     /// Promote a replica. No write is lost unless the promotion is forced.
@@ -56,7 +56,7 @@ pub enum Event {
     Request(Switch),
     /// A replica has forwarded SENTINEL FAILOVER.
     Forwarded,
-    /// A `Succeed` frame has arrived.
+    /// A `Switchover` frame has arrived.
     Received {
         from: NodeId,
         round: u64,
@@ -73,7 +73,7 @@ pub enum Effect {
     },
     /// Start a planned failover to this node.
     HandOver,
-    /// Call off the planned failover, if there is one, for this reason.
+    /// Abort the planned failover, if there is one, for this reason.
     Abort(&'static str),
     /// Propose this forced promotion.
     Propose(Change),

@@ -1,4 +1,4 @@
-//! What a request costs to parse: `cargo bench -p almandine-protocol`.
+//! Request parser benchmark: `cargo bench -p almandine-protocol`.
 
 use std::hint::black_box;
 use std::io::{self, Write};
@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use almandine_protocol::{Batch, Limits, Parser};
 
-/// Requests of one pipeline.
+/// Requests per pipeline.
 const PIPELINE: usize = 64;
-/// Pipelines of one measurement.
+/// Pipelines per measurement.
 const ROUNDS: usize = 200_000;
 
 fn request(words: &[&[u8]]) -> Vec<u8> {
@@ -21,7 +21,7 @@ fn request(words: &[&[u8]]) -> Vec<u8> {
     wire
 }
 
-/// The best of five, nanoseconds a request.
+/// Returns nanoseconds per request, as the best of five runs.
 fn measure(pipeline: &[u8]) -> f64 {
     let (mut parser, mut batch) = (Parser::default(), Batch::default());
     let limits = Limits::default();

@@ -1,6 +1,6 @@
-//! Arguments that Redis hands to functions of C, which end a text at its first NUL.
+//! Emulates C string semantics for arguments that Redis passes to C functions.
 
-/// What such a function sees of `text`.
+/// Returns `text` up to its first NUL.
 pub fn before_nul(text: &[u8]) -> &[u8] {
     let end = text.iter().position(|byte| *byte == 0);
     &text[..end.unwrap_or(text.len())]

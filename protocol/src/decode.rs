@@ -1,13 +1,12 @@
-//! Bytes to replies, for whoever asks a server. Strict: what no server may send is an error, never skipped.
+//! Client-side reply decoder. It is strict: invalid RESP is an error and is never skipped.
 
 use std::fmt;
 
 use crate::value::Value;
 
-/// Bytes that are no reply.
+/// The error for an invalid reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Malformed {
-    /// What was wrong.
     pub reason: String,
 }
 
@@ -19,10 +18,10 @@ impl fmt::Display for Malformed {
 
 impl std::error::Error for Malformed {}
 
-/// Deeper replies than this are an error: they would come from a server that has lost its count.
+/// Maximum nesting depth. Deeper replies indicate wrong aggregate lengths from the server.
 const DEPTH_MAX: usize = 64;
 
-/// Reads one reply from the beginning of `input`: the reply and its length in bytes, `None` if more bytes are needed.
+/// Decodes one reply from the start of `input`. Returns it with its length in bytes, or `None` if it is incomplete.
 pub fn decode(input: &[u8]) -> Result<Option<(Value, usize)>, Malformed> {
     let mut reader = Reader { input, at: 0 };
     Ok(reader.value(0)?.map(|value| (value, reader.at)))
@@ -33,7 +32,7 @@ struct Reader<'a> {
     at: usize,
 }
 
-/// `None`: more bytes are needed.
+/// A decoding result; `Ok(None)` means that more bytes are needed.
 type Read<T> = Result<Option<T>, Malformed>;
 
 macro_rules! some_or_wait {
@@ -83,7 +82,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A line without its end.
+    /// Reads a line and strips its CRLF.
     fn line(&mut self) -> Read<&'a [u8]> {
         let rest = &self.input[self.at..];
         let Some(end) = memchr::memchr(b'\n', rest) else {
@@ -139,7 +138,7 @@ fn number(text: &[u8]) -> Result<i64, Malformed> {
     let parsed = std::str::from_utf8(text)
         .ok()
         .and_then(|text| text.parse().ok());
-    // A server writes numbers in one form only.
+    // Accept only the canonical form.
     match parsed {
         Some(number) if i64::to_string(&number).as_bytes() == text => Ok(number),
         _ => Err(malformed(&format!("a number {:?}", Lossy(text)))),

@@ -1,34 +1,34 @@
-//! What makes a byte stream unreadable, in the words of Redis.
+//! Protocol errors, with Redis's messages.
 
 use std::fmt;
 
-/// The client does not speak RESP: it is told once, then the connection is closed.
+/// Invalid RESP from a client. The server sends one error reply and closes the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProtocolError {
-    /// `*` without a number, or with one that no request has.
+    /// The count after `*` is malformed or out of range.
     InvalidMultibulkLength,
-    /// More arguments than authentication needs.
+    /// Too many arguments for an unauthenticated client.
     UnauthenticatedMultibulkLength,
-    /// A `*` line that does not end.
+    /// A `*` line exceeds the line limit.
     TooBigMultibulkCount,
-    /// Another byte where an argument begins.
+    /// An argument starts with this byte instead of `$`.
     ExpectedDollar(u8),
-    /// `$` without a number, with a negative one, or beyond `proto-max-bulk-len`.
+    /// The length after `$` is malformed, negative or above `proto-max-bulk-len`.
     InvalidBulkLength,
-    /// A longer argument than authentication needs.
+    /// An argument is too long for an unauthenticated client.
     UnauthenticatedBulkLength,
-    /// A `$` line that does not end.
+    /// A `$` line exceeds the line limit.
     TooBigBulkCount,
-    /// An inline request that does not end.
+    /// An inline request exceeds the line limit.
     TooBigInline,
-    /// A quote of an inline request is never closed, or text follows it at once.
+    /// A quote in an inline request is unclosed, or is not followed by whitespace.
     UnbalancedQuotes,
     /// A line or an argument that does not end in CR LF.
     InvalidCrlf,
 }
 
 impl ProtocolError {
-    /// The error reply, code word first, without dash and line end. [`crate::Reply::error`] makes a line of it.
+    /// Returns the message for [`crate::Reply::error`], starting with the error code and without `-` or CRLF.
     pub fn text(self) -> Vec<u8> {
         let mut text = [b"ERR Protocol error: ", self.reason().as_bytes()].concat();
         if let ProtocolError::ExpectedDollar(got) = self {

@@ -1,18 +1,18 @@
-//! Inline requests: a line of words, for people at a telnet prompt.
+//! Inline requests: whitespace-separated words on one line, as typed in telnet.
 //!
 //! ```text
-//!   word         up to the next blank; quotes may begin inside it
-//!   "text"       \n \r \t \a \b \xHH, any other escaped byte stands for itself
+//!   word         up to the next whitespace; a quote may open inside it
+//!   "text"       \n \r \t \a \b \xHH; any other escaped byte is literal
 //!   'text'       \' only
 //! ```
-//! A closing quote ends its word: a blank or the end of the line must follow.
+//! A closing quote must be followed by whitespace or the end of the line.
 
 use crate::errors::ProtocolError;
 use crate::quoting::unquote;
 use crate::request::Span;
 
-/// Cuts `line` (without its line end) into words. Their bytes are appended to `text`, their places in it to `spans`. On
-/// an error both may hold words of the broken line.
+/// Splits `line` (without its terminator) into words, appending their bytes to `text` and their ranges to `spans`.
+/// After an error both may contain partial results.
 pub(crate) fn split(
     line: &[u8],
     text: &mut Vec<u8>,
@@ -46,7 +46,7 @@ fn word<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Result<&'a [u8], Protocol
     Ok(rest)
 }
 
-/// What follows a closing quote must not belong to the word.
+/// Checks that a closing quote is followed by whitespace or the end of the line.
 fn ended(rest: &[u8]) -> Result<&[u8], ProtocolError> {
     match rest.first() {
         Some(byte) if !is_space(*byte) => Err(ProtocolError::UnbalancedQuotes),

@@ -1,19 +1,19 @@
-//! RESP: requests in, replies out.
+//! RESP parsing and encoding.
 //!
 //! ```text
 //!   bytes -- request.rs --> Batch of requests ... commands ... Reply -- reply.rs --> bytes
-//!            |  small.rs   nearly all of them, by a short way           |
-//!            |  inline.rs  lines of words                               |
-//!            |  errors.rs  what cannot be read                          |
-//!            |  limits.rs  every bound                                  |
-//!            +----------------------- number.rs ------------------------+  numbers as text, both ways
-//!                                     c_string.rs                          where C ends a text
+//!            |  small.rs   fast path for small requests                 |
+//!            |  inline.rs  inline requests                              |
+//!            |  errors.rs  protocol errors                              |
+//!            |  limits.rs  size limits                                  |
+//!            +----------------------- number/ --------------------------+  number parsing and formatting
+//!                                     c_string.rs                          NUL termination as in C
 //!
-//!   bytes of a server -- decode.rs --> value.rs                         for whoever asks one
+//!   bytes from a server -- decode.rs --> value.rs                       client-side reply decoding
 //! ```
 //!
-//! Architecture invariant: `protocol` knows no command, no socket and no clock. Nothing that a client sends makes it
-//! panic, or reserve memory for bytes that have not come.
+//! Architecture invariant: `protocol` knows no command, no socket and no clock. No client input makes it panic, or
+//! allocate memory for bytes that have not arrived.
 
 mod c_string;
 mod decode;

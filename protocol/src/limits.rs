@@ -1,32 +1,33 @@
-//! Every bound on what a client may send, in one place.
+//! Limits on client input.
 
-/// Bounds of the request parser and of a connection's buffers. Memory grows with the bytes that have arrived, never with
-/// a length that was announced.
+/// Limits for the request parser and a connection's buffers. Memory grows with the bytes received, never with a
+/// declared length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Longest argument, bytes (`proto-max-bulk-len`).
+    /// Maximum argument length in bytes (`proto-max-bulk-len`).
     pub bulk: u64,
-    /// Most arguments of one request.
+    /// Maximum number of arguments per request.
     pub arguments: usize,
-    /// Longest inline request or length line without its end, bytes.
+    /// Maximum length in bytes of an inline request or header line, excluding its terminator.
     pub line: usize,
-    /// Most requests handed out at once.
+    /// Maximum number of requests per batch.
     pub batch: usize,
-    /// Whether the client has not authenticated: then the constants below hold too.
+    /// Whether the `UNAUTHENTICATED_*` limits also apply.
     pub is_unauthenticated: bool,
 }
 
 impl Limits {
-    /// Most arguments of a request before AUTH.
+    /// Maximum number of arguments before AUTH.
     pub const UNAUTHENTICATED_ARGUMENTS: usize = 10;
-    /// Longest argument before AUTH, bytes.
+    /// Maximum argument length in bytes before AUTH.
     pub const UNAUTHENTICATED_BULK: u64 = 16 * 1024;
-    /// Most bytes of replies that a client which has not authenticated may leave unread.
+    /// Maximum bytes of unread replies before AUTH.
     pub const UNAUTHENTICATED_OUTPUT: u64 = 64 * 1024;
-    /// Most bytes of a request that a client which has not authenticated may leave unfinished.
+    /// Maximum bytes of an incomplete request before AUTH.
     pub const UNAUTHENTICATED_QUERY: usize = 1 << 20;
 
-    /// The bounds before AUTH. Requests come one by one, because AUTH changes the bounds of the next.
+    /// Returns the limits before AUTH. Requests are parsed one at a time, because AUTH changes the limits for the next
+    /// one.
     #[must_use]
     pub fn unauthenticated(self) -> Self {
         Limits {

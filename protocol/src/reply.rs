@@ -1,25 +1,25 @@
-//! Replies on the wire. RESP2 and RESP3 differ in this file and nowhere else.
+//! Reply encoding. All encoding differences between RESP2 and RESP3 are in this file.
 //!
-//! A [`Reply`] writes straight into the output buffer of a batch: no tree, no allocation. Aggregate headers announce
-//! how many elements follow; the caller owes exactly that many. Source: the RESP specification of redis.io.
+//! A [`Reply`] writes directly into a batch's output buffer, without building a tree. After an aggregate header, the
+//! caller must write exactly the declared number of elements. See the RESP specification on redis.io.
 
 use crate::number::{self, Itoa};
 
 /// The protocol version of a connection, chosen by HELLO.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Version {
-    /// What a connection speaks before any HELLO.
+    /// The default before HELLO.
     #[default]
     Resp2,
-    /// Maps, sets, doubles, booleans, nulls and pushes of their own.
+    /// Adds native maps, sets, doubles, booleans, nulls and pushes.
     Resp3,
 }
 
 impl Version {
-    /// Both, the older one first.
+    /// Both versions, oldest first.
     pub const BOTH: [Version; 2] = [Version::Resp2, Version::Resp3];
 
-    /// As HELLO wants it: 2 or 3.
+    /// Returns the version number used by HELLO.
     pub fn number(self) -> u8 {
         match self {
             Version::Resp2 => 2,
@@ -35,7 +35,7 @@ pub struct Reply<'a> {
     version: Version,
 }
 
-/// A place where an aggregate header is owed; see [`Reply::reserve`].
+/// The position of a deferred aggregate header; see [`Reply::reserve`].
 #[derive(Debug)]
 #[must_use = "the header must be filled in"]
 pub struct Reserved(usize);
@@ -48,12 +48,13 @@ pub fn write_request<'a>(words: impl ExactSizeIterator<Item = &'a [u8]>, out: &m
 }
 
 impl<'a> Reply<'a> {
-    /// Appends to `out` in `version`.
+    /// Creates a writer that appends to `out`.
     pub fn new(out: &'a mut Vec<u8>, version: Version) -> Self {
         Reply { out, version }
     }
 
-    /// The same place for a nested command, which may speak another version (HELLO inside a transaction).
+    /// Returns a writer on the same buffer for a nested command, which may use another version (HELLO inside a
+    /// transaction).
     pub fn reborrow(&mut self, version: Version) -> Reply<'_> {
         Reply {
             out: self.out,
@@ -61,39 +62,39 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// The version in which this reply is written.
     pub fn version(&self) -> Version {
         self.version
     }
 
-    /// A change of version in the middle of a command: HELLO answers in the version it selects.
+    /// Switches the version within a command: HELLO replies in the version that it selects.
     pub fn set_version(&mut self, version: Version) {
         self.version = version;
     }
 
-    /// Bytes written so far into the buffer (of the whole batch).
+    /// Returns the length of the batch's output buffer.
     pub fn position(&self) -> usize {
         self.out.len()
     }
 
-    /// Takes back everything written since `position`.
+    /// Discards everything written since `position`.
     pub fn rewind(&mut self, position: usize) {
         self.out.truncate(position);
     }
 
-    /// `+OK`.
+    /// Writes `+OK`.
     pub fn ok(&mut self) {
         self.out.extend_from_slice(b"+OK\r\n");
     }
 
-    /// A simple string; `text` must hold neither CR nor LF.
+    /// Writes a simple string. `text` must not contain CR or LF.
     pub fn simple<T: AsRef<[u8]> + ?Sized>(&mut self, text: &T) {
         let text = text.as_ref();
         debug_assert!(!text.iter().any(|byte| matches!(byte, b'\r' | b'\n')));
         self.line(b'+', text);
     }
 
-    /// An error, code word first (`ERR syntax error`). CR and LF in `text` become spaces, so no reply can be forged.
+    /// Writes an error that starts with its code (`ERR syntax error`). CR and LF become spaces, to prevent reply
+    /// injection.
     pub fn error(&mut self, text: &[u8]) {
         self.out.push(b'-');
         self.out.extend(
@@ -103,24 +104,25 @@ impl<'a> Reply<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// `:n`.
+    /// Writes an integer.
     pub fn integer(&mut self, n: i64) {
         self.header(b':', n);
     }
 
-    /// A length or count.
+    /// Writes a length or count as an integer.
     pub fn length(&mut self, n: usize) {
         self.header(b':', i64::try_from(n).unwrap_or(i64::MAX));
     }
 
-    /// A bulk string.
+    /// Writes a bulk string.
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.count(b'$', bytes.len());
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// What surrounds a bulk string of `length` bytes that come from elsewhere; returns the position where they belong.
+    /// Writes the header and trailing CRLF of a bulk string whose payload is sent separately. Returns the payload's
+    /// position.
     pub fn bulk_around(&mut self, length: usize) -> usize {
         self.count(b'$', length);
         let position = self.out.len();
@@ -128,34 +130,34 @@ impl<'a> Reply<'a> {
         position
     }
 
-    /// A number as a bulk string.
+    /// Writes an integer as a bulk string.
     pub fn bulk_integer(&mut self, n: i64) {
         let mut digits = Itoa::new();
         self.bulk(digits.format(n).as_bytes());
     }
 
-    /// A double as a bulk string in both versions, as INCRBYFLOAT answers.
+    /// Writes a double as a bulk string in both versions, as INCRBYFLOAT does.
     pub fn bulk_double(&mut self, x: f64) {
         let mut text = Vec::with_capacity(24);
         number::write_double(&mut text, x);
         self.bulk(&text);
     }
 
-    /// A double with 17 digits as a bulk string in both versions.
+    /// Writes a double in `%.17g` format as a bulk string in both versions.
     pub fn bulk_double_in_full(&mut self, x: f64) {
         let mut text = Vec::with_capacity(24);
         number::write_double_in_full(&mut text, x);
         self.bulk(&text);
     }
 
-    /// A number with four decimals as a bulk string in both versions.
+    /// Writes a number with four decimals as a bulk string in both versions.
     pub fn bulk_fixed(&mut self, x: f64) {
         let mut text = Vec::with_capacity(24);
         number::write_fixed(&mut text, x);
         self.bulk(&text);
     }
 
-    /// No value: `$-1`, or `_` in RESP3.
+    /// Writes a null: `$-1`, or `_` in RESP3.
     pub fn null(&mut self) {
         self.out.extend_from_slice(match self.version {
             Version::Resp2 => b"$-1\r\n",
@@ -163,7 +165,7 @@ impl<'a> Reply<'a> {
         });
     }
 
-    /// No array: `*-1`, or `_` in RESP3.
+    /// Writes a null array: `*-1`, or `_` in RESP3.
     pub fn null_array(&mut self) {
         self.out.extend_from_slice(match self.version {
             Version::Resp2 => b"*-1\r\n",
@@ -171,12 +173,12 @@ impl<'a> Reply<'a> {
         });
     }
 
-    /// `length` elements follow.
+    /// Writes an array header.
     pub fn array(&mut self, length: usize) {
         self.count(b'*', length);
     }
 
-    /// `pairs` keys and values follow: a map, or an array of twice the length in RESP2.
+    /// Writes a map header, or an array header of twice the length in RESP2.
     pub fn map(&mut self, pairs: usize) {
         match self.version {
             Version::Resp2 => self.count(b'*', pairs * 2),
@@ -184,7 +186,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// `length` distinct elements follow: a set, or an array in RESP2.
+    /// Writes a set header, or an array header in RESP2.
     pub fn set(&mut self, length: usize) {
         match self.version {
             Version::Resp2 => self.count(b'*', length),
@@ -192,7 +194,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// `length` elements of an out-of-band push follow: a push, or an array in RESP2.
+    /// Writes an out-of-band push header, or an array header in RESP2.
     pub fn push(&mut self, length: usize) {
         match self.version {
             Version::Resp2 => self.count(b'*', length),
@@ -200,13 +202,13 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// `pairs` attribute keys and values follow, and then the reply they describe. RESP3 only.
+    /// Writes an attribute header, to be followed by the pairs and then the reply that they describe. RESP3 only.
     pub fn attribute(&mut self, pairs: usize) {
         debug_assert_eq!(self.version, Version::Resp3);
         self.count(b'|', pairs);
     }
 
-    /// A double: `,x`, or a bulk string in RESP2.
+    /// Writes a double, as a bulk string in RESP2.
     pub fn double(&mut self, x: f64) {
         match self.version {
             Version::Resp2 => self.bulk_double(x),
@@ -218,7 +220,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// A double that has been printed: `,1.5`, or a bulk string in RESP2.
+    /// Writes a preformatted double, as a bulk string in RESP2.
     pub fn double_as(&mut self, text: &[u8]) {
         match self.version {
             Version::Resp2 => self.bulk(text),
@@ -230,7 +232,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// A truth value: `#t`, or `:1` in RESP2.
+    /// Writes a boolean, as an integer in RESP2.
     pub fn boolean(&mut self, yes: bool) {
         match self.version {
             Version::Resp2 => self.integer(i64::from(yes)),
@@ -240,7 +242,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Text with a three-letter format (`txt`, `mkd`): a verbatim string, or a bulk string in RESP2.
+    /// Writes a verbatim string with a three-letter format (`txt`, `mkd`), or a bulk string in RESP2.
     pub fn verbatim(&mut self, format: &[u8; 3], text: &[u8]) {
         match self.version {
             Version::Resp2 => self.bulk(text),
@@ -254,7 +256,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// An integer of any size in decimal digits: `(n`, or a bulk string in RESP2.
+    /// Writes a big number from its decimal digits, as a bulk string in RESP2.
     pub fn big_number(&mut self, digits: &[u8]) {
         match self.version {
             Version::Resp2 => self.bulk(digits),
@@ -262,27 +264,27 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Remembers this place for a header whose count is not known yet. Fill it in with [`Reply::fill_array`] or a sibling.
+    /// Defers a header whose count is not known yet. Complete it with [`Reply::fill_array`] or another `fill_*` method.
     pub fn reserve(&mut self) -> Reserved {
         Reserved(self.out.len())
     }
 
-    /// Makes what was written since `place` an array of `length` elements.
+    /// Inserts an array header at the reserved position.
     pub fn fill_array(&mut self, place: Reserved, length: usize) {
         self.fill(place, |reply| reply.array(length));
     }
 
-    /// Makes what was written since `place` a map of `pairs`.
+    /// Inserts a map header at the reserved position.
     pub fn fill_map(&mut self, place: Reserved, pairs: usize) {
         self.fill(place, |reply| reply.map(pairs));
     }
 
-    /// Makes what was written since `place` a set of `length` elements.
+    /// Inserts a set header at the reserved position.
     pub fn fill_set(&mut self, place: Reserved, length: usize) {
         self.fill(place, |reply| reply.set(length));
     }
 
-    /// Makes what was written since `place` the answer of a scan: `[cursor, [length elements]]`.
+    /// Inserts the start of a SCAN reply, `[cursor, [length elements]]`, at the reserved position.
     pub fn fill_page(&mut self, place: Reserved, cursor: &str, length: usize) {
         self.fill(place, |reply| {
             reply.array(2);
@@ -308,7 +310,7 @@ impl<'a> Reply<'a> {
         self.header(kind, i64::try_from(n).unwrap_or(i64::MAX));
     }
 
-    /// Most lengths and counts are short: those are appended in one piece of a fixed size.
+    /// Writes a type byte and a number. One and two digits, the common case, take a single fixed-size append.
     fn header(&mut self, kind: u8, n: i64) {
         let digit = |unit: u16| b'0' + (n as u16 / unit % 10) as u8;
         match n {

@@ -1,13 +1,13 @@
-//! Requests off the wire: every complete request of a read buffer at once, in place.
+//! Zero-copy parser for all complete requests in a read buffer.
 //!
 //! ```text
 //!   buffer   *2\r\n$3\r\nGET\r\n$1\r\nk\r\n*1\r\n$4\r\nPING\r\n*3\r\n$3\r\nSE
 //!                        [-]        [-]               [--]
-//!   Batch    requests: 0..2, 2..3                  consumed ^   the rest waits in the buffer; the Parser remembers
-//!                                                               how far it has got in it
+//!   Batch    requests: 0..2, 2..3                  consumed ^   the rest stays in the buffer, and the Parser
+//!                                                               keeps its position in it
 //! ```
-//! Arguments are places in the buffer, never copies. The exception is an inline request: its words are unquoted into a
-//! side buffer of the batch. Source: the RESP specification of redis.io.
+//! Arguments are ranges of the buffer, except for inline requests, whose words are unquoted into a side buffer of the
+//! batch. See the RESP specification on redis.io.
 
 use std::ops::Range;
 
@@ -17,13 +17,13 @@ use crate::errors::ProtocolError;
 use crate::limits::Limits;
 use crate::{inline, number, small};
 
-/// How much a reader may reserve ahead however little has arrived.
+/// Bytes that a reader may always preallocate, however little has arrived.
 const READ_AHEAD_MIN: usize = 32 * 1024;
 
-/// How many places, and how many bytes of inline requests, stay allocated between two uses.
+/// Capacity kept between batches, in spans and in bytes of inline requests.
 const KEPT: usize = 64 * 1024;
 
-/// So many bytes hold a whole header of up to three digits; no complete bulk string has fewer.
+/// Length of a header with three digits, which is also the minimum length of a complete bulk string.
 pub(crate) const SHORT_HEADER: usize = 6;
 
 /// A range of the read buffer. No request is longer than 4 GiB.
@@ -36,7 +36,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// Both ends are below 4 GiB: [`Parser::parse`] looks at no byte beyond.
+    /// Creates a span. Both offsets fit in `u32`, because [`Parser::parse`] reads at most 4 GiB.
     pub(crate) fn new(start: usize, end: usize) -> Self {
         Span {
             start: start as u32,
@@ -44,7 +44,6 @@ impl Span {
         }
     }
 
-    /// For slicing.
     pub fn range(self) -> Range<usize> {
         self.start as usize..self.end as usize
     }
@@ -55,18 +54,18 @@ impl Span {
 pub struct RequestSpan {
     /// Index of its first argument in `Batch::spans`.
     pub first: u32,
-    /// How many arguments; at least one.
+    /// Number of arguments; at least one.
     pub count: u32,
-    /// Where in the buffer the next request begins; empty requests behind this one count as its end.
+    /// Buffer offset of the next request, after any empty requests that follow this one.
     pub end: u32,
     /// Whether its arguments lie in the side buffer of the batch.
     pub is_unquoted: bool,
 }
 
-/// The complete requests of a buffer. Use it again and again: it keeps its memory.
+/// The complete requests in a buffer. Reuse it to keep its allocations.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// In the order of the buffer.
+    /// The requests in arrival order.
     pub requests: Vec<RequestSpan>,
     /// The arguments of all requests.
     spans: Vec<Span>,
@@ -75,7 +74,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Forgets all requests.
+    /// Removes all requests and releases excess capacity.
     pub fn clear(&mut self) {
         self.spans.clear();
         self.spans.shrink_to(KEPT);
@@ -84,7 +83,7 @@ impl Batch {
         self.unquoted.shrink_to(KEPT);
     }
 
-    /// The arguments of request `i`: a buffer and the ranges to cut from it. `buffer` is the one that was parsed.
+    /// Returns the backing bytes and argument spans of request `i`. `buffer` must be the one that was parsed.
     #[inline]
     pub fn slices<'a>(&'a self, buffer: &'a [u8], i: usize) -> (&'a [u8], &'a [Span]) {
         let request = self.requests[i];
@@ -96,7 +95,7 @@ impl Batch {
         }
     }
 
-    /// The arguments from `first` on are those of a request that ends at `end`. A request of none is no request.
+    /// Records a request that consists of the spans from `first` on and ends at `end`. Empty requests are skipped.
     #[inline]
     fn finish(&mut self, first: usize, end: usize, is_unquoted: bool) {
         let count = self.spans.len() - first;
@@ -113,33 +112,33 @@ impl Batch {
     }
 }
 
-/// Reads requests; keeps its place in a half-read one, so no byte is looked at twice.
+/// An incremental request parser. It resumes a partial request without rescanning it.
 #[derive(Debug, Default)]
 pub struct Parser {
     half: Half,
-    /// The arguments of the half-read request that are complete; counted from its start.
+    /// The complete arguments of the partial request, relative to its start.
     spans: Vec<Span>,
 }
 
-/// Where the argument that is half read begins, counted from the start of its request, and its length.
+/// The location of a partially received argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HalfRead {
-    /// Bytes of the request before it.
+    /// Offset from the start of the request.
     pub at: usize,
-    /// Its bytes, the end of the line not counted.
+    /// Declared length, excluding the CRLF.
     pub length: usize,
 }
 
-/// The place in a half-read request; all positions count from its start, because the buffer is shifted meanwhile.
+/// Parser state within a partial request. Offsets are relative to its start, because the buffer shifts between calls.
 #[derive(Debug, Clone, Copy, Default)]
 struct Half {
-    /// Arguments that are still to come; 0 = the first line is not complete.
+    /// Number of arguments left; 0 until the first line is complete.
     owed: usize,
-    /// Where the argument or line begins that is not complete.
+    /// Start of the incomplete argument or line.
     at: usize,
     /// The length of that argument if its header is complete.
     bulk: Option<usize>,
-    /// Otherwise up to where the end of the line was sought.
+    /// How far the line has been scanned for its terminator.
     sought: usize,
     /// Bytes that `bulk` still needs.
     missing: usize,
@@ -148,25 +147,26 @@ struct Half {
     order: Order,
 }
 
-/// See [`Parser::put_first`].
+/// The arrangement of a partial request in the buffer; see [`Parser::put_first`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Order {
-    /// As it came.
+    /// Wire order.
     #[default]
     Plain,
-    /// The argument at hand is presented first from now on.
+    /// The current argument will be at the front of the next buffer.
     ToTurn,
-    /// One argument stands before all others.
+    /// One argument is at the front, and the spans have been adjusted.
     Turned,
 }
 
 impl Parser {
-    /// Fills `batch` with the complete requests at the beginning of `buffer`, at most `limits.batch`, and returns how
-    /// many bytes they take; when that is less than all, and not 0, there may be more. The caller drops these bytes and
-    /// presents the rest again, from its first byte, with what has arrived since.
+    /// Parses up to `limits.batch` complete requests from the start of `buffer` and returns the bytes consumed.
+    ///
+    /// The caller must drop those bytes and pass the remainder again, followed by any new data. If some but not all
+    /// bytes were consumed, more complete requests may remain.
     ///
     /// # Errors
-    /// The stream cannot be read any further. The requests of `batch` come before the bad bytes and are to be answered
+    /// The stream is invalid and cannot be resumed. The requests in `batch` precede the error and must be executed
     /// first.
     pub fn parse(
         &mut self,
@@ -199,28 +199,28 @@ impl Parser {
         Ok(start)
     }
 
-    /// Room for how many bytes a reader should have, when a long argument is half read: what it still needs, but never
-    /// more than has arrived already (or 32 KiB), since a length costs its sender nothing.
+    /// Returns how many bytes to preallocate for a partial argument: the missing bytes, capped at the bytes received so
+    /// far (or 32 KiB), because a declared length cannot be trusted.
     pub fn wants(&self) -> Option<usize> {
         let bound = self.half.arrived.max(READ_AHEAD_MIN);
         (self.half.missing > 0).then(|| self.half.missing.min(bound))
     }
 
-    /// The argument that is half read, if its length is known.
+    /// Returns the partially received argument, if its length is known.
     pub fn half_read(&self) -> Option<HalfRead> {
         let length = self.half.bulk?;
         let at = self.half.at;
         Some(HalfRead { at, length })
     }
 
-    /// The argument that was half read has arrived, and it will be presented first, so that its bytes need not be copied
-    /// to be kept: `argument \r\n | what precedes it in the request | what follows it`.
+    /// Declares that the partial argument is complete and will be at the front of the next buffer, so that it can be
+    /// stored without a copy: `argument \r\n | earlier part of the request | later part`.
     pub fn put_first(&mut self) {
         debug_assert!(self.half.bulk.is_some() && self.half.order == Order::Plain);
         self.half.order = Order::ToTurn;
     }
 
-    /// Forgets a half-read request: its bytes will be presented again as new ones.
+    /// Discards the partial request state; its bytes must be passed again from the start.
     pub fn reset(&mut self) {
         self.half = Half::default();
         self.spans.clear();
@@ -261,7 +261,7 @@ impl Parser {
         }
     }
 
-    /// Goes on with the half-read request, which begins the buffer.
+    /// Resumes the partial request at the start of the buffer.
     #[cold]
     fn resume(
         &mut self,
@@ -300,7 +300,7 @@ impl Parser {
         };
     }
 
-    /// Reads a line of words. As in Redis a NUL hides all that follows it, so such a line never ends.
+    /// Parses an inline request. As in Redis, a newline after a NUL is not seen, so such a line never ends.
     #[cold]
     fn inline(
         &mut self,
@@ -333,7 +333,8 @@ impl Parser {
 }
 
 impl Half {
-    /// Reads on in the request at `start`, appending its arguments to `spans`; returns its end if that has arrived.
+    /// Continues parsing the request at `start`, appending its arguments to `spans`. Returns its end once it is
+    /// complete.
     #[inline(always)]
     fn advance(
         &mut self,
@@ -378,7 +379,7 @@ impl Half {
         Ok(Some(at))
     }
 
-    /// The argument that was half read stands at the beginning of the buffer now, and behind it what had preceded it.
+    /// Adjusts the spans after the partial argument has moved to the front of the buffer, then continues parsing.
     fn turn(
         &mut self,
         buffer: &[u8],
@@ -403,7 +404,7 @@ impl Half {
         }
     }
 
-    /// The number and the end of the header line at `at`.
+    /// Parses the header line at `at` and returns its number and end offset.
     #[inline(always)]
     fn header(
         &mut self,
@@ -422,7 +423,7 @@ impl Half {
         self.long_header(buffer, at, start, kind, limits)
     }
 
-    /// The same for any header.
+    /// Slow path of [`Self::header`], for long, incomplete or invalid headers.
     #[cold]
     fn long_header(
         &mut self,
@@ -451,7 +452,7 @@ impl Half {
         Ok(Some((number, stop + 2)))
     }
 
-    /// The argument of `length` bytes at `at` has not arrived as a whole.
+    /// Records that the argument of `length` bytes at `at` is incomplete.
     #[cold]
     fn lack(
         &mut self,
@@ -471,7 +472,7 @@ impl Half {
     }
 }
 
-/// What a header line announces.
+/// The type of a header line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     /// `*n`: arguments.
@@ -503,7 +504,8 @@ impl Kind {
     }
 }
 
-/// The number and the length of a header line of up to three digits. Nearly all are, so this path has no loop.
+/// Parses a header of up to three digits without a loop, and returns its number and length. This covers nearly all
+/// headers.
 #[inline(always)]
 fn short_number(bytes: &[u8; SHORT_HEADER]) -> Option<(i64, usize)> {
     let digit = |i: usize| i64::from(bytes[i].wrapping_sub(b'0'));
@@ -521,7 +523,7 @@ fn short_number(bytes: &[u8; SHORT_HEADER]) -> Option<(i64, usize)> {
     (c <= 9 && ends(4)).then_some((a * 100 + b * 10 + c, 6))
 }
 
-/// How many arguments follow; a negative number means none, as 0 does.
+/// Validates an argument count. Negative counts are treated as 0.
 #[inline(always)]
 fn argument_count(count: i64, limits: &Limits) -> Result<usize, ProtocolError> {
     let count = usize::try_from(count).unwrap_or(0);
@@ -534,7 +536,7 @@ fn argument_count(count: i64, limits: &Limits) -> Result<usize, ProtocolError> {
     Ok(count)
 }
 
-/// How many bytes follow.
+/// Validates a bulk length.
 #[inline(always)]
 fn bulk_length(length: i64, limits: &Limits) -> Result<usize, ProtocolError> {
     let length = u64::try_from(length).map_err(|_| ProtocolError::InvalidBulkLength)?;

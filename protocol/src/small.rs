@@ -1,17 +1,17 @@
-//! Small requests: up to nine arguments of less than a hundred bytes each, all of them there. Nearly all requests are, and
-//! they are read without the cases that the others need. What is not small, or not right, is left to the parser as it
-//! stands, so nothing is decided here but success.
+//! Fast path for complete requests with at most nine arguments of under 100 bytes each, which is nearly all of them.
+//!
+//! Anything else, including invalid input, is left untouched for the general parser, so this module reports no errors.
 
 use crate::limits::Limits;
 use crate::request::{SHORT_HEADER, Span};
 
-/// The bounds of clients that have not authenticated are wider, so they need no look.
+/// Fast path limits. They are below those for unauthenticated clients, which therefore need no check.
 const ARGUMENTS: usize = 9;
 const BULK: u64 = 99;
 const _: () =
     assert!(ARGUMENTS <= Limits::UNAUTHENTICATED_ARGUMENTS && BULK <= Limits::UNAUTHENTICATED_BULK);
 
-/// Whether no small request can be too large.
+/// Returns whether every small request is within `limits`.
 pub(crate) fn are_allowed(limits: &Limits) -> bool {
     limits.arguments >= ARGUMENTS && limits.bulk >= BULK
 }
@@ -34,8 +34,8 @@ pub(crate) fn take(buffer: &[u8], start: usize, spans: &mut Vec<Span>) -> Option
     Some(at)
 }
 
-/// Argument `number` (0 = the name) of the request that `buffer` begins with, if it is a small one so far. It may be that the
-/// parser finds something else.
+/// Returns argument `number` (0 is the command name) of the first request, if the request is small up to there. This is
+/// only a hint; the parser may disagree.
 #[inline]
 pub fn peek_argument(buffer: &[u8], number: usize) -> Option<&[u8]> {
     let [b'*', b'2'..=b'9', b'\r', b'\n'] = *buffer.first_chunk()? else {
@@ -48,7 +48,7 @@ pub fn peek_argument(buffer: &[u8], number: usize) -> Option<&[u8]> {
     Some(&buffer[found.range()])
 }
 
-/// The argument whose header is at `at`, if it has less than a hundred bytes and all of them are there.
+/// Parses the argument whose header is at `at`, if it is complete and under 100 bytes.
 #[inline(always)]
 fn argument(buffer: &[u8], at: usize) -> Option<Span> {
     let rest = buffer.get(at..)?;

@@ -1,8 +1,8 @@
-//! A reply as whoever asked has it.
+//! Decoded replies, as a client sees them.
 
 use crate::reply::Version;
 
-/// One reply with everything that the wire distinguishes: the three nulls are three values.
+/// A reply that preserves every distinction of the wire format, including the three kinds of null.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Value {
     /// `+OK`
@@ -21,7 +21,7 @@ pub enum Value {
     Null,
     /// `*2 ...`
     Array(Vec<Value>),
-    /// `,1.5`: the text, because its form is part of the contract
+    /// `,1.5`, kept as text because the exact format matters
     Double(Vec<u8>),
     /// `#t`
     Boolean(bool),
@@ -37,12 +37,12 @@ pub enum Value {
     Set(Vec<Value>),
     /// `>2 ...`
     Push(Vec<Value>),
-    /// `|1 ...` and the reply that it stands before
+    /// `|1 ...` and the reply that it annotates
     Attribute(Vec<(Value, Value)>, Box<Value>),
 }
 
 impl Value {
-    /// A bulk string.
+    /// Creates a bulk string.
     pub fn bulk(text: impl AsRef<[u8]>) -> Value {
         Value::Bulk(text.as_ref().to_vec())
     }
@@ -62,7 +62,7 @@ impl Value {
         matches!(self, Value::NilBulk | Value::NilArray | Value::Null)
     }
 
-    /// The number of an integer reply.
+    /// Returns the value of an integer reply.
     pub fn integer(&self) -> Option<i64> {
         match self {
             Value::Integer(number) => Some(*number),
@@ -70,7 +70,7 @@ impl Value {
         }
     }
 
-    /// The bytes of a reply that is one string of some kind; of an error its text.
+    /// Returns the bytes of a string-like or error reply.
     pub fn bytes(&self) -> Option<&[u8]> {
         match self {
             Value::Simple(text)
@@ -84,13 +84,13 @@ impl Value {
         }
     }
 
-    /// [`Value::bytes`] for people.
+    /// Returns [`Value::bytes`] as lossy UTF-8.
     pub fn text(&self) -> Option<String> {
         self.bytes()
             .map(|bytes| String::from_utf8_lossy(bytes).into_owned())
     }
 
-    /// The elements of an array, set or push; of a map keys and values in turn.
+    /// Returns the elements of an array, set or push, or the alternating keys and values of a map.
     pub fn elements(self) -> Option<Vec<Value>> {
         match self {
             Value::Array(elements) | Value::Set(elements) | Value::Push(elements) => Some(elements),
@@ -99,7 +99,7 @@ impl Value {
         }
     }
 
-    /// Whether a server may say this in `version`: RESP2 has no types of RESP3, RESP3 has one null only.
+    /// Returns whether the reply is valid in `version`: RESP2 lacks the RESP3 types, and RESP3 has only one null.
     pub fn fits(&self, version: Version) -> bool {
         let resp3 = version == Version::Resp3;
         match self {

@@ -1,8 +1,8 @@
-//! Every shape of a reply in both versions of the protocol.
+//! Tests the encoding of every reply type in RESP2 and RESP3.
 
 use almandine_protocol::{Reply, Version};
 
-/// What `write` sends in `version`, escaped.
+/// Returns the escaped output of `write`.
 fn sent(version: Version, write: impl FnOnce(&mut Reply<'_>)) -> String {
     let mut out = Vec::new();
     write(&mut Reply::new(&mut out, version));
@@ -11,7 +11,7 @@ fn sent(version: Version, write: impl FnOnce(&mut Reply<'_>)) -> String {
 
 type Shape = (fn(&mut Reply<'_>), &'static str, &'static str);
 
-/// A shape, and how it looks in RESP2 and in RESP3.
+/// Each writer with its expected RESP2 and RESP3 output.
 const SHAPES: &[Shape] = &[
     (|r| r.ok(), r"+OK\r\n", r"+OK\r\n"),
     (|r| r.simple("QUEUED"), r"+QUEUED\r\n", r"+QUEUED\r\n"),

@@ -1,15 +1,15 @@
-//! The request parser against good, bad and broken input, cut in every possible way.
+//! Tests the request parser with valid, invalid and corrupt input, split at every position.
 
 use almandine_protocol::{Batch, HalfRead, Limits, Parser, ProtocolError};
 
-/// What a connection has understood: its requests in order, and the error that ended it.
+/// The requests parsed on a connection, and the error that closed it.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Heard {
     requests: Vec<Vec<Vec<u8>>>,
     error: Option<ProtocolError>,
 }
 
-/// A connection: feeds pieces as they arrive and keeps what the parser leaves.
+/// Simulates a connection: feeds chunks to the parser and keeps the unconsumed bytes.
 struct Wire {
     parser: Parser,
     batch: Batch,
@@ -65,7 +65,7 @@ fn bytewise(input: &[u8]) -> Vec<&[u8]> {
     input.chunks(1).collect()
 }
 
-/// `words` as a request of the protocol.
+/// Encodes a RESP request.
 fn request(words: &[&[u8]]) -> Vec<u8> {
     let mut wire = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
@@ -76,7 +76,7 @@ fn request(words: &[&[u8]]) -> Vec<u8> {
     wire
 }
 
-/// Xorshift: the seed decides the test.
+/// A seeded xorshift RNG.
 struct Dice(u64);
 
 impl Dice {
@@ -92,7 +92,7 @@ impl Dice {
     }
 }
 
-/// A pipeline of requests in both forms, and what it means.
+/// Returns a random pipeline of multibulk and inline requests, and the expected parse.
 fn pipeline(dice: &mut Dice) -> (Vec<u8>, Vec<Vec<Vec<u8>>>) {
     let (mut wire, mut requests) = (Vec::new(), Vec::new());
     for _ in 0..=dice.below(8) {
@@ -183,7 +183,7 @@ fn broken_input_never_panics_and_is_understood_the_same_however_it_is_cut() {
     }
 }
 
-/// What cannot be a request, and why.
+/// Invalid inputs and their errors.
 const BAD: &[(&[u8], ProtocolError)] = {
     use ProtocolError::*;
     &[
@@ -222,7 +222,7 @@ const BAD: &[(&[u8], ProtocolError)] = {
     ]
 };
 
-/// The same for lines that do not end: a beginning, how often a filler follows.
+/// Overlong lines: prefix, filler, repeat count and error.
 const ENDLESS: &[(&str, &str, usize, ProtocolError)] = &[
     ("*", "1", 65536, ProtocolError::TooBigMultibulkCount),
     ("*1\r\n$", "1", 65536, ProtocolError::TooBigBulkCount),
@@ -253,7 +253,7 @@ fn bad_input_is_refused_after_the_good_input_before_it() {
     }
 }
 
-/// Odd but legal: what is sent, and the requests, a line each, words in quotes.
+/// Unusual but valid inputs, and the requests that they parse to.
 const LEGAL: &[(&[u8], &str)] = &[
     (b"*0\r\n*-1\r\n*-2\r\n\r\n\n  \r\nPING\r\n", r#"["PING"]"#),
     (b"*1\r\n$4\r\nPING\r\n*0\r\n", r#"["PING"]"#),
@@ -325,7 +325,7 @@ fn a_stranger_may_say_little_and_one_thing_at_a_time() {
         Some(ProtocolError::InvalidBulkLength)
     );
 
-    // AUTH is executed before the next request is judged, by other limits.
+    // AUTH runs before the next request is parsed, so that request gets the normal limits.
     let mut wire = request(&[b"AUTH", b"secret"]);
     let auth = wire.len();
     wire.extend_from_slice(&request(&[&b"DEL"[..]; 20]));
@@ -411,7 +411,7 @@ fn a_parser_that_was_reset_reads_the_same_bytes_again() {
     assert_eq!(batch.requests[0].count, 3);
 }
 
-/// A long argument may be presented before everything that precedes it.
+/// A long argument may be moved to the front of the buffer.
 #[test]
 fn an_argument_that_is_put_first_stands_where_it_belongs() {
     let input = b"*1\r\n$4\r\nPING\r\n*5\r\n$4\r\nMSET\r\n$1\r\na\r\n$12\r\n0123456789ab\r\n$1\r\nb\r\n$3\r\nxyz\r\nPING\r\n";

@@ -1,4 +1,4 @@
-//! Files as nodes leave them: of one moment, of several, and of none.
+//! Tests adoption from consistent, stale and corrupt files.
 
 use super::*;
 use crate::nodes_conf::tests::{REDIS_7, REDIS_8, VALKEY, damage, foreign, node};
@@ -6,7 +6,7 @@ use crate::topology::tests::random::Dice;
 
 const CLUSTER: ClusterId = ClusterId::new([9; 20]);
 
-/// A file of node `of`: lines `number flags primary epoch slots`, where 0 = no primary.
+/// Builds the file of node `author` from `(number, flags, primary, epoch, slots)` lines. A `primary` of 0 means none.
 pub(crate) fn file(of: u8, lines: &[(u8, &str, u8, u64, &str)]) -> NodesConf {
     let line = |&(number, flags, primary, epoch, slots): &(u8, &str, u8, u64, &str)| {
         let (id, port) = (node(number), 1000 + u16::from(number));
@@ -38,7 +38,7 @@ fn nodes(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<NodeId> {
     numbers.into_iter().map(node).collect()
 }
 
-/// Whom a node follows, and its slots if it leads.
+/// Returns the primary of a replica, or the slots of a primary.
 fn place(topology: &Topology, number: u8) -> (Option<NodeId>, String) {
     let shard = topology.role(node(number)).and_then(Role::shard);
     let shard = &topology.shards()[&shard.expect("a shard")];
@@ -79,7 +79,7 @@ fn one_file_tells_whom_to_wait_for() {
     }
 }
 
-/// Node 3 has taken the place of node 1, which was down.
+/// Node 3 was promoted while node 1 was down.
 #[test]
 fn a_primary_that_was_replaced_follows_its_successor() {
     let later = [
@@ -138,7 +138,6 @@ fn who_was_forgotten_is_not_awaited_and_waits_for_nobody() {
     assert_eq!(awaited, nodes(1..=4), "one of two may not have met it yet");
 }
 
-/// A move of a slot goes on where it was.
 #[test]
 fn open_slots_stay_open() {
     let id = |number: u8| node(number).to_hex();
@@ -176,7 +175,7 @@ fn files_that_contradict_each_other_make_a_cluster_all_the_same() {
             let address = conf.nodes[&conf.myself].address.clone();
             legacies.insert(AdoptedConfig { conf, address });
         }
-        // Where nobody knows anybody there is nothing to go on with.
+        // Corrupt files may have no members in common.
         if let Some(topology) = legacies.topology(CLUSTER) {
             assert_eq!(topology.check(), Ok(()));
             legacies.awaited(&topology);

@@ -1,13 +1,14 @@
-//! How new nodes form one replication group or cluster, without losing keys and without founding a second one.
+//! Forms one replication group or cluster from new nodes, without losing keys or creating a second one.
 //!
-//! - **First write.** A new group accepts writes only when all of its seeds are members: a seed that is absent may hold the data.
-//! - **Joining a group** makes a node a replica. It joins only with writes paused, and only if it has no keys or the other side's
-//!   history contains its own, as when both loaded the same backup.
-//! - **Two groups** can begin apart. The members of the one without data of its own leave it, one by one, for the other.
-//! - **A cluster** with `cluster-primaries` forms around the first seed, because clusters of several nodes never merge. A node with
-//!   keys but no slots stays out, since the layout might make it a replica.
+//! - **First write.** A new group accepts writes only when all of its seeds are members: an absent seed may hold the
+//!   data.
+//! - **Joining a group** makes a node a replica. It joins only with writes paused, and only if it has no keys or the
+//!   other side's history contains its own, as when both loaded the same backup.
+//! - **Two groups** can form independently. The members of the one without unique data move to the other, one by one.
+//! - **A cluster** with `cluster-primaries` forms around the first seed, so that it does not start as several
+//!   multi-node clusters. A node with keys but no slots stays out, since the layout might make it a replica.
 //!
-//! [`Bootstrap`] sits in front of the [`Machine`]: it receives `Hello`, `Dataset` and `Disband` frames and decides which ones to pass on.
+//! [`Bootstrap`] sits in front of the [`Machine`]: it receives `Hello`, `Dataset` and `Disband` frames and decides which ones to forward.
 
 mod seeds;
 
@@ -30,18 +31,18 @@ const COLLECT: u32 = 8;
 const LISTEN: u32 = 40;
 /// Ticks for which a new group with a single seed listens for an existing group (3 s). Members dial their seeds every 2 s.
 const LISTEN_AT_SEED: u32 = 120;
-/// Ticks after which two nodes with keys are reported as staying apart (1 s). Until then they compare histories.
+/// Ticks after which two nodes with keys are reported as incompatible (1 s). Until then they compare histories.
 const COMPARE: u32 = 40;
-/// Greetings that wait for writes to pause, and strangers that are remembered.
+/// Limit on queued greetings, and on tracked incompatible peers.
 const PEERS_MAX: usize = 1024;
 
 /// The node's data, once its files are loaded.
 #[derive(Debug, Clone)]
 pub struct LocalData {
     pub holds_keys: bool,
-    /// It is a replica that receives its primary's stream.
+    /// Whether the node is a replica whose replication link is up.
     pub is_linked: bool,
-    /// Its history and offset, if every write is recorded in the replication stream.
+    /// The replication history and offset, if every write is recorded in the replication stream.
     pub position: Option<(History, u64)>,
 }
 
@@ -76,7 +77,7 @@ pub enum Effect {
     PauseWrites,
     /// Apply [`Machine::assignment`], then end the pause.
     ResumeWrites,
-    /// Tell the operator why this node and another do not merge.
+    /// Log why this node cannot merge with a peer.
     StayApart(Stranger),
 }
 
@@ -100,7 +101,7 @@ enum Pause {
     Deciding,
 }
 
-/// Decides when a new node joins others and when it first serves.
+/// Decides when a new node joins its peers and when it first serves.
 #[derive(Debug, Default)]
 pub struct Bootstrap {
     pub seeds: Seeds,
@@ -110,7 +111,7 @@ pub struct Bootstrap {
     formed: Option<ClusterId>,
     pause: Pause,
     collected: Vec<Greeting>,
-    /// With the ticks until each is reported; none = it has been.
+    /// Incompatible peers, with the ticks until each is reported (`None` once it has been).
     strangers: BTreeMap<NodeId, (Stranger, Option<u32>)>,
 }
 
@@ -293,7 +294,7 @@ impl Bootstrap {
             ip.is_some_and(|ip| self.seeds.is_first(SocketAddr::new(ip, bus_port)))
         };
         let theirs = hello.address.bus_port;
-        // A node without seeds is itself the seed of others.
+        // A node without seeds is itself the seed of its peers.
         let involves_first = self.seeds.count() == 0
             || is_first(hello.you, machine.address().bus_port)
             || is_first(seen, theirs)
@@ -374,7 +375,8 @@ fn forward(Greeting { frame, seen }: Greeting) -> Effect {
     Effect::Forward(machine::Event::Received { frame, seen })
 }
 
-/// Precedes every greeting that is passed on, so that the machine never judges by an outdated flag.
+/// Returns the `HoldsKeys` event that precedes every forwarded greeting, so that the state machine never uses a stale
+/// flag.
 fn keys_of(data: &LocalData) -> Effect {
     let holds_keys = data.holds_keys && !is_off(Rule::JoinersHaveNoKeys);
     Effect::Forward(machine::Event::HoldsKeys(holds_keys))

@@ -1,4 +1,4 @@
-//! Which entries of `cluster-seeds` are known to be members.
+//! Tracks which entries of `cluster-seeds` are known to be members.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,12 +11,12 @@ use crate::topology::Topology;
 pub struct Seeds {
     /// Each entry with the bus addresses that it resolved to.
     entries: Vec<(String, Vec<SocketAddr>)>,
-    /// The node that last answered at an address. It may announce another address, for example behind a proxy.
+    /// The node that last responded at an address. It may announce another address, for example behind a proxy.
     answered: BTreeMap<SocketAddr, NodeId>,
 }
 
 impl Seeds {
-    /// Sets the entries. Those that were there before keep their addresses.
+    /// Sets the entries. Existing entries keep their resolved addresses.
     pub fn configure(&mut self, names: &[String]) {
         let known: BTreeMap<_, _> = std::mem::take(&mut self.entries).into_iter().collect();
         let entry = |name: &String| (name.clone(), known.get(name).cloned().unwrap_or_default());
@@ -32,7 +32,7 @@ impl Seeds {
         self.answered.retain(|at, _| is_listed(entries, *at));
     }
 
-    /// Records which node answered at an address.
+    /// Records which node responded at an address.
     pub fn answered(&mut self, address: SocketAddr, node: NodeId) {
         if is_listed(&self.entries, address) {
             self.answered.insert(address, node);
@@ -57,7 +57,7 @@ impl Seeds {
                 announced == (Some(at.ip()), at.port()) || self.answered.get(at) == Some(node)
             })
         };
-        // A name may stand for several nodes, or for one node that listens in only one address family.
+        // A name may resolve to several nodes, or to one node that listens in only one address family.
         let is_met = move |addresses: &[SocketAddr]| {
             [true, false].into_iter().any(|is_ipv4| {
                 let family = addresses.iter().filter(|at| at.is_ipv4() == is_ipv4);

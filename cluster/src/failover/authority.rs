@@ -1,4 +1,4 @@
-//! Whether this node may act as the primary that the topology says it is.
+//! Decides whether a node that the topology names as primary may serve.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,30 +6,30 @@ use super::{Claim, Effect, Failover, LEASE_MS, Own, Stage, TwoNodePolicy};
 use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, is_off};
 
-/// Rounds of pings whose answers may still come in time.
+/// Number of recent ping rounds for which grants are still accepted.
 const ROUNDS: usize = 64;
-/// Claims are repeated faster at the beginning of a leadership (and for how long), when another's lease is just being given up.
+/// Shorter ping interval during a new primary's first [`EAGER_MS`], while the previous primary releases its lease.
 const EAGER_PING_MS: u64 = 20;
 const EAGER_MS: u64 = 1000;
 /// How long a primary waits for its replicas before it logs a warning.
 const WARN_MS: u64 = 5000;
 
-/// Whether a node may acknowledge writes and answer reads as a primary.
+/// Whether a node may acknowledge writes and serve reads as a primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Authority {
-    /// Before this moment of the clock that only goes forward. `u64::MAX` = nobody could take it away.
+    /// It may serve until this monotonic time. `u64::MAX` means that no quorum can demote it without its vote.
     Until(u64),
     No(Reason),
 }
 
-/// Why not.
+/// Why a node may not serve as primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// The topology names another, or the node leads nothing.
+    /// The topology does not name it as a primary.
     NotPrimary,
-    /// It may have missed that another was named.
+    /// Its topology may be stale, so it may have missed its demotion.
     Outdated,
-    /// It is still reading its files.
+    /// It is still loading its files.
     Recovering,
     /// It has lost data that another member of its shard may have.
     Incomplete,
@@ -37,7 +37,7 @@ pub enum Reason {
     Unverified,
     /// It cannot serve, and has asked a replica to take over.
     Impaired,
-    /// A majority of the voters has not confirmed it lately.
+    /// No quorum has renewed its lease.
     Unconfirmed,
 }
 
@@ -62,28 +62,28 @@ impl Authority {
     }
 }
 
-/// The time in which this node is the primary of a shard.
+/// State that exists while this node is the primary of a shard.
 #[derive(Debug)]
 pub(super) struct Leadership {
     shard: ShardId,
     began_at: u64,
-    /// The last round of pings before it.
+    /// The last ping round before this node became primary.
     round_before: u64,
-    /// Numbers of the rounds of pings in it, and when each began.
+    /// Number and send time of the recent ping rounds that claimed the lease.
     rounds: VecDeque<(u64, u64)>,
-    /// When the last ping was sent that a voter has said yes to.
+    /// For each voter, the send time of the latest ping that it granted.
     granted: BTreeMap<NodeId, u64>,
-    /// It has had authority.
+    /// Whether it has been allowed to serve at some point.
     has_begun: bool,
-    /// Nobody has the data that it lost: what it has now is what there is.
+    /// Whether its data was accepted as the best available, even if incomplete.
     is_accepted: bool,
-    /// The other of two is gone, and this one goes on.
+    /// Whether it continues alone after losing the other of two voters.
     is_survivor: bool,
-    /// Nobody could decide without this node before it knew that they may soon: nobody has yet, until then.
+    /// End of the implicit lease that it gets when voters are added and it stops being part of every quorum.
     free_until: u64,
-    /// What keeps it from claiming its lease.
+    /// The reason why it does not claim its lease, if any.
     obstacle: Option<Reason>,
-    /// It has logged that it waits for replicas.
+    /// Whether it has logged that it waits for replicas.
     has_warned: bool,
 }
 
@@ -106,7 +106,7 @@ impl Leadership {
 }
 
 impl Failover {
-    /// Whether there is news for the voters.
+    /// Updates the primary state. Returns whether the lease claim has changed.
     pub(super) fn look_at_leadership(&mut self, now: u64) -> bool {
         let led = self.led_by(self.myself);
         let before = self.leadership.as_ref().map(|leadership| leadership.shard);
@@ -138,7 +138,7 @@ impl Failover {
         led != before || was.is_some() != obstacle.is_some()
     }
 
-    /// Whether no majority can decide without this node: it needs nobody's word to go on.
+    /// Returns whether every quorum includes this node, in which case it needs no lease.
     pub(super) fn is_free(&self) -> bool {
         let Some(log_view) = &self.log_view else {
             return false;
@@ -149,7 +149,7 @@ impl Failover {
         votes && !voter_sets.can_lose_one()
     }
 
-    /// Whether every other voter is silent, and we are to go on without it.
+    /// Returns whether all other voters are suspected and the policy allows serving without them.
     fn is_left_alone(&self) -> bool {
         let Some(log_view) = &self.log_view else {
             return false;
@@ -159,7 +159,7 @@ impl Failover {
             && others.all(|voter| self.detector.suspects_node(voter))
     }
 
-    /// Whether this node goes on without knowing that its topology is current.
+    /// Returns whether this node may serve without confirming that its topology is current.
     fn is_survivor(&self) -> bool {
         let is_already = self
             .leadership
@@ -219,7 +219,8 @@ impl Failover {
         was_waiting
     }
 
-    /// A full resync that began before the promotion can flush the data again after it was accepted.
+    /// Accepts the data again if needed: a full resync that started before the promotion can flush it after it was
+    /// accepted.
     pub(super) fn repeat_acceptance(&mut self) {
         if self.has_all_there_is() && self.own.is_some_and(|own| !own.is_whole) {
             self.effects.push(Effect::AcceptData);
@@ -253,7 +254,7 @@ impl Failover {
         self.tell(Stage::Waiting, shard, self.myself, reason);
     }
 
-    /// How this node's data stands, as others are to see it.
+    /// Returns the dataset state to report to peers.
     pub(super) fn shown(&self) -> Option<Own> {
         self.own.map(|own| Own {
             is_whole: own.is_whole || self.has_all_there_is(),
@@ -265,13 +266,13 @@ impl Failover {
         })
     }
 
-    /// Whether nothing keeps this node, which leads, from acting but that others must confirm it.
+    /// Returns whether this node is a primary that needs nothing but a lease to serve.
     pub(super) fn is_fit_to_lead(&self) -> bool {
         let leadership = self.leadership.as_ref();
         leadership.is_some_and(|leadership| leadership.obstacle.is_none())
     }
 
-    /// What this node claims of the voters.
+    /// Returns the lease claim to include in pings.
     pub(super) fn claim(&self) -> Option<Claim> {
         let leadership = self.leadership.as_ref()?;
         let log_view = self.log_view.as_ref()?;
@@ -282,7 +283,7 @@ impl Failover {
         })
     }
 
-    /// A round of pings with a claim begins.
+    /// Records the send time of a ping round that claims the lease.
     pub(super) fn note_round(&mut self, now: u64) {
         let number = self.beat.number;
         if let Some(leadership) = &mut self.leadership
@@ -294,7 +295,7 @@ impl Failover {
         }
     }
 
-    /// A voter has said yes to the ping with this number.
+    /// Records that a voter granted the claim in ping round `number`.
     pub(super) fn confirmed(&mut self, voter: NodeId, number: u64) {
         let Some(leadership) = &mut self.leadership else {
             return;
@@ -309,7 +310,7 @@ impl Failover {
         }
     }
 
-    /// Whether this node leads and has not acted for so long.
+    /// Returns whether this node has been primary for `for_ms` and is unable to claim its lease.
     pub(super) fn is_idle(&self, now: u64, for_ms: u64) -> bool {
         let is_idle = |leadership: &Leadership| {
             leadership.obstacle.is_some() && now >= leadership.began_at + for_ms
@@ -317,7 +318,7 @@ impl Failover {
         self.leadership.as_ref().is_some_and(is_idle)
     }
 
-    /// How long to wait between two rounds of pings.
+    /// Returns the interval between ping rounds.
     pub(super) fn pace_ms(&self, now: u64) -> u64 {
         let is_eager = |leadership: &Leadership| {
             let is_young = now < leadership.began_at + EAGER_MS;
@@ -337,11 +338,11 @@ impl Failover {
             return Authority::No(reason);
         }
         if self.is_free() {
-            // The other one may have it decided: two decide only what both have.
+            // The entry is in this node's log, so the other voter may already have committed it.
             if log_view.may_be_deposed.contains(&self.myself) && !is_off(Rule::TailsDepose) {
                 return Authority::No(Reason::Unconfirmed);
             }
-            // The other one has seen this leadership begin, so it is over with its own; or it is not there.
+            // A grant from the other voter proves that it has stopped serving. Without one, it must be down.
             let has_seen = |voter| voter == self.myself || leadership.granted.contains_key(&voter);
             let begins = log_view.voter_sets.all().all(has_seen) || self.is_left_alone();
             return match leadership.has_begun || begins {
@@ -358,7 +359,7 @@ impl Failover {
             (Some(_), true) => u64::MAX,
             (until, _) => until.map_or(0, |sent_at| sent_at + LEASE_MS),
         };
-        // A leadership does not begin while somebody may have a lease of earlier voters.
+        // Do not start serving while a lease from a previous voter set may be valid.
         let is_settled = self.grants.is_settled(now) || self.authority.is_given(now);
         let until = until.max(leadership.free_until);
         match now < until && is_settled {
@@ -373,7 +374,7 @@ impl Failover {
             && !self.is_free()
             && let Some(leadership) = &mut self.leadership
         {
-            // No voter of those who come has confirmed it yet, and none was asked for another.
+            // The new voters have not granted this lease yet, but they have granted no competing one either.
             leadership.free_until = now + LEASE_MS;
         }
         let authority = self.find_authority(now);

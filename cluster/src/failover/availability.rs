@@ -1,4 +1,4 @@
-//! What a node reports about the availability of its shard and its quorum: for probes, INFO and the log.
+//! Availability of a node's shard and quorum, for probes, INFO and the log.
 
 use std::collections::BTreeMap;
 
@@ -88,7 +88,7 @@ impl Failover {
         known.map(|&(status, _)| status).unwrap_or_default()
     }
 
-    /// Whether the shard's primary serves clients. Only voters and the shard's members can tell.
+    /// Whether the shard's primary serves clients. Only meaningful on voters and on members of the shard.
     pub(super) fn is_served(&self, shard: ShardId, now: u64) -> bool {
         self.shard(shard).is_some_and(|&Shard { primary, .. }| {
             let has_lease = match primary == self.myself {

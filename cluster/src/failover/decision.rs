@@ -1,15 +1,15 @@
-//! The leader of the log replaces primaries that have failed: first the fence, then the proposal.
+//! Automatic failover: the Raft leader fences a failed primary, then proposes a promotion.
 //!
 //! ```text
-//!   failed ──▶ Fence{primary, epoch, round} to the voters ──▶ Fenced by a majority ──▶ Promote{expected epoch, candidate}
-//!     │          again every 100 ms                        │                        │
-//!     └── heard again: Spare, over                         └── a new round after 1.5 s without, or 1 s after a proposal
+//!   failed ──▶ Fence{primary, epoch, round} to the voters ──▶ Fenced by a quorum ──▶ Promote{expected epoch, candidate}
+//!     │          resent every 100 ms                           │
+//!     └── reachable again: Unfence                             └── new round after 1.5 s, or 1 s after a proposal
 //! ```
 //!
-//! A voter answers as soon as it suspects the primary itself, has extended its lease for the lease's length no more, and so
-//! can promise not to do it for a while. The promise is about the shard as it is: a primary that leads it again at a higher epoch
-//! has been given it since, and no proposal for the epoch before can be decided any more. A leader that never was the leader, or
-//! is not any more, does no harm with it: the log does not take its proposal, and promises end.
+//! A voter replies once it suspects the primary itself and its last grant has expired. It then promises not to renew
+//! the lease for a while. The promise covers only the given epoch: if the same node is primary at a higher epoch, no
+//! proposal for the old one can succeed. A stale leader is harmless, because its proposal is not committed and promises
+//! expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,37 +22,38 @@ use crate::view::Verdict;
 
 /// How long a voter keeps its promise, by its own clock.
 const PROMISE_MS: u64 = 2000;
-/// How long a round counts, by the leader's clock: less than a promise, whatever the rates of the clocks.
+/// Duration of a fencing round on the leader's clock. Shorter than a promise even with clock drift.
 const ROUND_MS: u64 = 1500;
 /// How long a proposal may take before it counts as lost.
 const PROPOSAL_MS: u64 = 1000;
 
-/// A candidate was heard within this time: its position is that of today.
+/// Maximum age of a candidate's last report.
 const FRESH_MS: u64 = 400;
-/// How many timeouts a primary may have gone on without a replica that is to follow it (`cluster-replica-validity-factor`).
+/// For how many node timeouts a candidate may have been disconnected from a live primary
+/// (`cluster-replica-validity-factor`).
 const VALIDITY: u64 = 10;
 
-/// What a leader asks the voters, and what they answer.
+/// The Raft leader's request to stop renewing a primary's lease.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
 pub struct Fence {
     pub primary: NodeId,
-    /// Of its shard, as the leader knows it: the one that the proposal will expect.
+    /// The shard epoch that the promotion will expect.
     pub epoch: u64,
-    /// The leader's; it grows.
+    /// The leader's fencing round; increases monotonically.
     pub round: Beat,
 }
 
-/// The voter's promise.
+/// A voter's promise not to renew the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Fenced {
     pub fence: Fence,
-    /// For how long it has heard nothing of the primary.
+    /// Time since the voter last received a report from the primary.
     pub silence_ms: u64,
 }
 
-/// The voter: what it was asked for and has not answered yet, or has promised.
+/// A fence that is requested of, or promised by, this voter.
 #[derive(Debug, Clone, Copy)]
 struct VoterState {
     by: NodeId,
@@ -60,11 +61,11 @@ struct VoterState {
     until: u64,
 }
 
-/// The voter's side, by primaries.
+/// The voter's fencing state, keyed by primary.
 #[derive(Debug, Default)]
 pub(super) struct Fences {
     asked: BTreeMap<NodeId, VoterState>,
-    /// Whose lease it does not extend.
+    /// Primaries whose leases must not be renewed.
     promises: BTreeMap<NodeId, VoterState>,
 }
 
@@ -90,15 +91,14 @@ struct FailedShard {
     begun_at: u64,
     asked_at: u64,
     fenced: BTreeSet<NodeId>,
-    /// It was told that a majority has.
+    /// Whether [`Stage::Fenced`] has been logged.
     is_told: bool,
-    /// When one of them has heard of the primary last.
+    /// The latest contact with the primary among the voters in `fenced`.
     heard_at: u64,
     proposed_at: Option<u64>,
 }
 
 impl FailedShard {
-    /// What it asks the voters for.
     fn fence(&self) -> Fence {
         Fence {
             primary: self.primary,
@@ -108,17 +108,17 @@ impl FailedShard {
     }
 }
 
-/// See the module.
+/// The failovers that this node is running as Raft leader.
 #[derive(Debug, Default)]
 pub(super) struct Decisions {
     cases: BTreeMap<ShardId, FailedShard>,
-    /// Rounds that were ever begun.
+    /// Number of fencing rounds started.
     rounds: u64,
-    /// Since when it is this node that decides.
+    /// When this node became responsible for failovers.
     leads_since: Option<u64>,
 }
 
-/// The voter.
+/// Voter side.
 impl Failover {
     pub(super) fn fence(&mut self, by: NodeId, fence: Fence, now: u64) {
         if !self.is_voter(self.myself) || !self.is_voter(by) || fence.primary == self.myself {
@@ -135,7 +135,7 @@ impl Failover {
         }
     }
 
-    /// Promises what can be promised by now.
+    /// Acknowledges the requested fences whose conditions now hold.
     pub(super) fn look_at_fences(&mut self, now: u64) {
         self.fences.forget_old(now);
         let asked: Vec<(NodeId, VoterState)> = {
@@ -162,20 +162,21 @@ impl Failover {
         }
     }
 
-    /// When this node, as a voter, may promise what it was asked for: a tick is worth something then.
+    /// Returns the earliest time at which a requested fence can be acknowledged, so that the caller can schedule a
+    /// tick.
     pub fn promises_at(&self) -> Option<u64> {
         let asked = self.fences.asked.keys();
         asked.filter_map(|&primary| self.grants.end(primary)).min()
     }
 
-    /// Whether this node itself would have another in its place: it does not hear it, or hears that it can not act.
+    /// Returns whether this node sees the primary as unreachable or unable to serve.
     fn is_out(&self, primary: NodeId, now: u64) -> bool {
         self.detector.suspects_node(primary)
             || self.has_lost_data(primary)
             || self.does_nothing(primary, now)
     }
 
-    /// Whether a primary that is there does not act for long: it may read its files for minutes.
+    /// Returns whether a running primary has not claimed its lease for too long, for example while loading its files.
     fn does_nothing(&self, primary: NodeId, now: u64) -> bool {
         let for_ms = self.settings.node_timeout_ms;
         match primary == self.myself {
@@ -200,7 +201,7 @@ impl Failover {
         self.reported(node).is_some_and(|own| !own.is_whole)
     }
 
-    /// How the data of a node stands: what it said last.
+    /// Returns the dataset state that a node last reported.
     pub(super) fn reported(&self, node: NodeId) -> Option<Own> {
         match node == self.myself {
             true => self.shown(),
@@ -209,7 +210,7 @@ impl Failover {
     }
 }
 
-/// The leader.
+/// Raft leader side.
 impl Failover {
     pub(super) fn fenced(&mut self, by: NodeId, fenced: Fenced, now: u64) {
         let Fenced { fence, silence_ms } = fenced;
@@ -222,7 +223,7 @@ impl Failover {
         }
     }
 
-    /// Whether a successor is looked for.
+    /// Returns whether a failover of the shard is in progress.
     pub(super) fn is_replacing(&self, shard: ShardId) -> bool {
         self.decisions.cases.contains_key(&shard)
     }
@@ -231,7 +232,7 @@ impl Failover {
         !self.decisions.cases.is_empty()
     }
 
-    /// Whether this node is the one that decides, and somebody can be outvoted.
+    /// Returns whether this node is the Raft leader and a quorum can form without one of the voters.
     fn decides(&self) -> bool {
         let log_view = self.log_view.as_ref();
         log_view.is_some_and(|log_view| {
@@ -263,13 +264,13 @@ impl Failover {
         }
     }
 
-    /// The shards whose primaries are to be replaced, and can be.
+    /// Returns the shards that need a failover and have a candidate.
     fn due(&self, now: u64) -> BTreeMap<ShardId, Shard> {
         let Some(log_view) = &self.log_view else {
             return BTreeMap::new();
         };
         let shards = log_view.topology.shards().iter();
-        // Without a leader nobody could act for long.
+        // A primary may be idle only because there was no Raft leader, so allow it one node timeout.
         let leads_since = self.decisions.leads_since.unwrap_or(now);
         let is_known = now >= leads_since + self.settings.node_timeout_ms;
         let is_due = |&(&id, shard): &(&ShardId, &Shard)| {
@@ -337,7 +338,7 @@ impl Failover {
         }
     }
 
-    /// Begins a round.
+    /// Starts a fencing round.
     fn open(&mut self, shard: ShardId, led: &Shard, now: u64) {
         self.decisions.rounds += 1;
         let round = Beat {
@@ -364,7 +365,7 @@ impl Failover {
         self.look_at_fences(now);
     }
 
-    /// Asks those voters who have not answered.
+    /// Sends the fence to the voters that have not acknowledged it.
     fn ask_again(&mut self, shard: ShardId, now: u64) {
         let Some(log_view) = &self.log_view else {
             return;
@@ -386,7 +387,7 @@ impl Failover {
         }
     }
 
-    /// A case that is no more: unless it was decided, the voters need not keep their promise.
+    /// Releases the voters from their promises, unless a promotion has been proposed.
     fn close(&mut self, case: &FailedShard) {
         let (None, Some(log_view)) = (case.proposed_at, &self.log_view) else {
             return;
@@ -401,12 +402,12 @@ impl Failover {
         }
     }
 
-    /// Whether a node's position is that of today.
+    /// Returns whether a node has reported recently and is not suspected.
     pub(super) fn is_there(&self, node: NodeId, now: u64) -> bool {
         self.detector.is_fresh(node, now, FRESH_MS) && !self.detector.suspects_node(node)
     }
 
-    /// When this node, or a voter that has told it, has heard of a primary last.
+    /// Returns the latest contact with the primary by this node or by a voter that has fenced it.
     fn heard_at(&self, shard: ShardId, primary: NodeId) -> u64 {
         let case = self.decisions.cases.get(&shard);
         let heard_at = case.map_or(0, |case| case.heard_at);
@@ -436,7 +437,7 @@ impl Failover {
                 true => self.linked_at,
                 false => self.detector.linked_at(node),
             };
-            // As long as the primary was heard while this one's stream stood still.
+            // How long the primary stayed alive after this replica's link went down.
             let went_without = heard_at.saturating_sub(linked_at);
             let is_recent = has_synced(shard, node, own)
                 && (went_without <= validity || shard.ack_mode == AckMode::Durable);
@@ -444,7 +445,7 @@ impl Failover {
             let is_usable = is_whole && own.is_promotable() && shard.may_succeed(node);
             (is_usable && (is_recent || is_last_resort)).then_some((node, own))
         });
-        // Each in-sync replica holds a prefix of the acknowledged writes, whichever primary it last heard from.
+        // Each in-sync replica holds a prefix of the acknowledged writes, whichever primary it last replicated from.
         let rank = |own: &Own| match shard.ack_mode {
             AckMode::Durable => (0, own.position.offset),
             AckMode::Async => (own.position.term, own.position.offset),
@@ -474,5 +475,5 @@ impl Failover {
     }
 }
 
-// A promise outlasts the round that it belongs to, and a round the wait for it.
+// A promise must outlast its round, and a round must outlast a grant.
 const _: () = assert!(ROUND_MS * 11 < PROMISE_MS * 10 && GRANT_MS < ROUND_MS);

@@ -1,46 +1,46 @@
-//! A primary that is about to end hands its place over first: it offers it, and the replica takes it as if a client had said
-//! CLUSTER FAILOVER to it.
+//! Handover before shutdown: the primary offers its role to a replica, which proceeds as if it had received CLUSTER
+//! FAILOVER.
 //!
 //! ```text
-//!   primary                                        replica
-//!   Offered, again every 100 ms ──────────▶ asks, waits, proposes: see handover.rs
-//!     └── nobody asks for 2 s, or it is called off: the next one
-//!   one has all data and is not in sync yet: it is waited for
-//!   deposed, and its stream flows: the other one is in charge ──▶ Departed
+//!   primary                                 replica
+//!   Offered, resent every 100 ms ─────────▶ requests a pause, catches up, proposes (handover.rs)
+//!     └── no request within 2 s, or cancelled: try the next replica
+//!   a replica has the data but is not in the in-sync set yet: wait for it
+//!   demoted and replicating from the new primary ──▶ ShutdownReady
 //! ```
 
 use super::{AGAIN_MS, Beat, Effect, Failover, HandOver, Message, Own};
 use crate::id::{NodeId, ShardId};
 use crate::topology::Role;
 
-/// How long a replica may take to ask.
+/// How long a replica has to respond to an offer.
 const OFFER_MS: u64 = 2000;
-/// How long the stream of who leads now is waited for.
+/// How long the demoted node waits for its replication link to the new primary.
 const STREAM_MS: u64 = 2000;
 
-/// See the module.
+/// A handover that is in progress because this primary is shutting down.
 #[derive(Debug)]
 pub(super) struct Departure {
     shard: ShardId,
-    /// Its name: what was offered before does not count.
+    /// Distinguishes this offer from withdrawn ones.
     offer: Beat,
     deadline: u64,
-    /// To whom the place was offered, the last one at the end.
+    /// The replicas that have received the offer, in order.
     offered: Vec<NodeId>,
     offered_at: u64,
     said_at: u64,
-    /// Since when another leads.
+    /// When this node was demoted.
     deposed_at: Option<u64>,
 }
 
-/// What came of it.
+/// The result of a handover before shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Departed {
-    /// The node leads no slots: nobody needs it.
+    /// The node owns no slots, so no handover is needed.
     Idle,
-    /// This node leads the shard now.
+    /// The given replica was promoted.
     Replaced(NodeId),
-    /// Nobody has taken the place, and why.
+    /// No replica was promoted, for the given reason.
     Unreplaced(&'static str),
 }
 
@@ -68,14 +68,13 @@ impl Failover {
         }
     }
 
-    /// The node does not end; what has been decided is decided.
+    /// Cancels the handover. A committed promotion is not undone.
     pub(super) fn stay(&mut self, now: u64) {
         if self.departure.take().is_some() {
             self.recall(None, now);
         }
     }
 
-    /// Whether this is what it offers now.
     pub(super) fn offers(&self, offer: Beat) -> bool {
         let departure = self.departure.as_ref();
         departure.is_some_and(|departure| departure.offer == offer)
@@ -95,7 +94,7 @@ impl Failover {
         }
     }
 
-    /// Another one leads, or the shard is gone.
+    /// Completes the handover once this node has been demoted or its shard removed.
     fn leave(&mut self, now: u64) -> Option<Departed> {
         let departure = self.departure.as_mut()?;
         let deposed_at = *departure.deposed_at.get_or_insert(now);
@@ -145,8 +144,7 @@ impl Failover {
         None
     }
 
-    /// Of those who were not asked yet, are there and have the stream: it waits for what they lack, so the priority counts
-    /// first.
+    /// Picks the next replica to offer the role to. Priority ranks above offset, because the replica catches up first.
     fn successor(&self, departure: &Departure, now: u64) -> Option<NodeId> {
         let led = self.shard(departure.shard)?;
         let able = self.able(departure, now).into_iter();
@@ -155,14 +153,14 @@ impl Failover {
             .map(|(node, _)| node)
     }
 
-    /// Whether the shard has only to say that a replica is in sync, as after its restart.
+    /// Returns whether a candidate only needs to be added to the in-sync set, as after its restart.
     fn is_somebody_coming(&self, departure: &Departure, now: u64) -> bool {
         let led = self.shard(departure.shard);
         let able = self.able(departure, now);
         led.is_some_and(|led| able.iter().any(|(node, _)| !led.may_succeed(*node)))
     }
 
-    /// Replicas that could lead if nothing but their data counted.
+    /// Returns the untried replicas that could be promoted, ignoring the in-sync set.
     fn able(&self, departure: &Departure, now: u64) -> Vec<(NodeId, Own)> {
         let Some(log_view) = &self.log_view else {
             return Vec::new();

@@ -1,13 +1,13 @@
-//! Whom this node hears, and what it makes of silence. Safety never depends on it.
+//! The heartbeat failure detector. Safety never depends on it.
 //!
-//! Two links can be cut in one direction only, so what counts of a node that is pinged are its answers: it hears us, and we
-//! hear it. Who is not pinged, but must ping us, is heard by its pings.
+//! A partition can be one-way, so a node that we ping is judged by its pongs, which prove both directions. A node that
+//! only pings us is judged by its pings.
 //!
-//! A `cluster-node-timeout` that the operator has set is the time to wait. Otherwise silence is too long after [`FLOOR_MS`], or
-//! later if replies come irregularly, up to the default of that parameter.
-//! A link that is lost shortens that by a quarter: links come back at once if somebody is there, so who is gone is suspected
-//! after 300 ms, and a lost link alone means nothing. Who has never answered has `cluster-node-timeout` for it, or [`FLOOR_MS`]
-//! from when its link was lost. Whose process is known to have ended is suspected at once: see `ended.rs`.
+//! An explicit `cluster-node-timeout` is used as is. Otherwise the timeout adapts to heartbeat jitter, from
+//! [`FLOOR_MS`] up to that parameter's default. A lost link alone causes no suspicion, but shortens the timeout by a
+//! quarter (to 300 ms at the floor), because a live peer reconnects at once. A node that has never responded gets
+//! `cluster-node-timeout`, or [`FLOOR_MS`] from the loss of its link. A node whose process is known to have exited is
+//! suspected immediately; see `process_exit.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,22 +15,22 @@ use super::{Failover, Now, Own, PING_MS, Report, Settings, Timeout, VoterSets};
 use crate::id::NodeId;
 use crate::view::{Peer, Verdict};
 
-/// The least silence that makes suspicious: four pings.
+/// Minimum adaptive timeout: four ping intervals.
 const FLOOR_MS: u64 = 400;
-/// The same in a large cluster.
+/// Minimum adaptive timeout in a large cluster.
 const LARGE_FLOOR_MS: u64 = 1000;
 /// Interval of the pings in a large cluster that no lease depends on. Earlier releases suspect a node after [`FLOOR_MS`].
 const SLOW_PING_MS: u64 = 280;
-/// The least that `cluster-node-timeout` can make of it.
+/// Lower bound on the effective `cluster-node-timeout`.
 const CAP_MIN_MS: u64 = 250;
-/// This node did nothing for so long: whom it has not heard meanwhile may have spoken.
+/// A gap this long between ticks means that this node stalled and may have missed heartbeats.
 const LATE_MS: u64 = 200;
-/// Whom somebody suspected so long ago it may hear by now.
+/// Age at which a peer's reported suspicions expire.
 const STALE_MS: u64 = 1000;
-/// How many deviations from the usual are still usual.
+/// The adaptive timeout is the mean interval plus this many mean deviations.
 const DEVIATIONS: u64 = 8;
 
-/// How far apart signs of life usually are, in 1/16 ms.
+/// Smoothed mean and deviation of heartbeat intervals, in 1/16 ms.
 #[derive(Debug, Clone, Copy, Default)]
 struct HeartbeatIntervals {
     mean: u64,
@@ -38,7 +38,7 @@ struct HeartbeatIntervals {
 }
 
 impl HeartbeatIntervals {
-    /// As TCP estimates its round trips (Jacobson 1988).
+    /// Adds a sample, using TCP's RTT estimator (Jacobson 1988).
     fn add(&mut self, gap_ms: u64) {
         let gap = gap_ms * 16;
         let deviation = gap.abs_diff(self.mean);
@@ -58,42 +58,43 @@ pub(super) enum Round {
     News,
 }
 
-/// Another member.
+/// The detector's state for one peer.
 #[derive(Debug, Clone, Default)]
 struct Track {
     shown: Peer,
     is_pinged: bool,
     is_in_large_cluster: bool,
-    /// Whether its silence means something to us.
+    /// Whether this node expects heartbeats from the peer.
     is_judged: bool,
-    /// The last sign of life, or when we began to wait for one.
+    /// Time of the last heartbeat, or of the start of monitoring.
     heard_at: u64,
     has_spoken: bool,
-    /// How often the process had been started that was heard then.
+    /// The peer's incarnation at the last heartbeat.
     start: u64,
     gaps: HeartbeatIntervals,
     lost_at: Option<u64>,
     is_suspected: bool,
-    /// Its process is known to have ended, and no other was heard since.
+    /// Whether its process is known to have exited, with no heartbeat since.
     has_ended: bool,
     report: Option<Report>,
     reported_at: u64,
-    /// The last of our pings that it has answered, and how its data stood then.
+    /// The latest ping round that it replied to, and its dataset state in that reply.
     answer: Option<(u64, Option<Own>)>,
-    /// When its stream flowed last, or when we began to look.
+    /// When its replication link was last up; initially the start of monitoring.
     linked_at: u64,
     suspects: BTreeSet<NodeId>,
-    /// Since when it does not claim the lease of the shard that it leads.
+    /// Since when it has been a primary without claiming its lease.
     idle_since: Option<u64>,
-    /// The last start after which it did.
+    /// The last incarnation in which it claimed the lease.
     claimed: Option<u64>,
     /// When the verdict last changed.
     judged_at: u64,
 }
 
 impl Track {
-    /// A sign of life of a process that was started for the `start`th time. The silence before is usual, unless it is that of a
-    /// process that was not there: the next time it dies, that would be noticed too late.
+    /// Records a heartbeat and returns whether it cleared a suspicion.
+    ///
+    /// A gap across a restart is not sampled: it would inflate the timeout and delay the next detection.
     fn hear(&mut self, start: u64, now: u64) -> bool {
         if self.has_spoken && self.start == start {
             self.gaps.add(now.saturating_sub(self.heard_at));
@@ -122,7 +123,7 @@ impl Track {
                 let limit = self.gaps.limit_ms().clamp(floor, cap);
                 (limit, limit - limit / 4)
             }
-            // It may still be on its way, unless there was a link.
+            // The peer may still be connecting, unless it already had a link.
             false => (cap, floor),
         };
         let is_cut = |at: u64| now.saturating_sub(at) >= hint;
@@ -130,23 +131,23 @@ impl Track {
     }
 }
 
-/// See the module.
+/// Tracks heartbeats and suspicions for all peers.
 #[derive(Debug, Default)]
 pub(super) struct Detector {
     tracks: BTreeMap<NodeId, Track>,
-    /// Links of nodes that are no members yet.
+    /// Connected nodes, including those that are not members yet.
     links: BTreeSet<NodeId>,
     /// The members that are pinged only every [`SLOW_PING_MS`], and when that was last done.
     slow: BTreeSet<NodeId>,
     slow_round_at: u64,
-    /// Whom we suspect is different since the last look.
+    /// Whether this node's suspicions have changed since the last check.
     has_changed: bool,
-    /// So is whom somebody suspects.
+    /// Whether the verdicts must be recomputed.
     is_due: bool,
 }
 
 impl Detector {
-    /// From now on these are the others; `is_pinged` says whom we ping, and if we vote everybody else pings us.
+    /// Sets the peers to track, each with whether this node pings it. A voter expects pings from all the rest.
     fn watch(&mut self, others: &BTreeMap<NodeId, bool>, is_voter: bool, now: u64) {
         self.tracks.retain(|node, _| others.contains_key(node));
         for (&node, &is_pinged) in others {
@@ -161,7 +162,7 @@ impl Detector {
             });
             let is_judged = is_pinged || is_voter;
             if (is_pinged, is_judged) != (track.is_pinged, track.is_judged) {
-                // Other signs of life are waited for.
+                // The expected kind of heartbeat has changed, so reset the statistics.
                 (track.is_pinged, track.is_judged) = (is_pinged, is_judged);
                 track.heard_at = now;
                 track.has_spoken = false;
@@ -178,8 +179,10 @@ impl Detector {
         self.is_due = true;
     }
 
-    /// Tools take whoever is shown as disconnected for gone, and clients read from no replica that is shown to have nothing.
-    /// Of those to whom this node needs no link it hears only if they fail.
+    /// Returns the peer states to show to clients.
+    ///
+    /// Unmonitored peers appear connected and with a non-zero offset: tools treat disconnected nodes as dead, and
+    /// clients do not read from replicas at offset 0. This node only learns of such peers when they fail.
     pub(super) fn peers(&self) -> BTreeMap<NodeId, Peer> {
         let show = |track: &Track| match track.is_judged {
             true => track.shown,
@@ -230,18 +233,18 @@ impl Detector {
             .is_some_and(|track| track.claimed.is_some() && track.idle_since.is_none())
     }
 
-    /// Whether the node has said something within this time.
+    /// Returns whether the node has sent a report within `within_ms`.
     pub(super) fn is_fresh(&self, node: NodeId, now: u64, within_ms: u64) -> bool {
         let track = self.tracks.get(&node);
         track.is_some_and(|track| track.report.is_some() && now < track.reported_at + within_ms)
     }
 
-    /// When it has said something last; 0 if it never has.
+    /// Returns the time of the node's last report, or 0 if there was none.
     pub(super) fn reported_at(&self, node: NodeId) -> u64 {
         self.tracks.get(&node).map_or(0, |track| track.reported_at)
     }
 
-    /// When its stream flowed last, as far as this node has seen.
+    /// Returns when the node last reported its replication link as up.
     pub(super) fn linked_at(&self, node: NodeId) -> u64 {
         self.tracks.get(&node).map_or(0, |track| track.linked_at)
     }
@@ -250,14 +253,16 @@ impl Detector {
         self.tracks.get(&node)?.report.as_ref()
     }
 
-    /// How the data of a node stands that was asked later than in that round of pings; none before it has answered. What it
-    /// says unasked may be old, and this node may have forgotten what came after it.
+    /// Returns the dataset state from the node's reply to a ping later than `round`, or `None` if there is no such
+    /// reply.
+    ///
+    /// Unsolicited reports are not used: they may be delayed, and a restart makes this node forget newer ones.
     pub(super) fn answered_after(&self, node: NodeId, round: u64) -> Option<Option<Own>> {
         let (answered, own) = self.tracks.get(&node)?.answer?;
         (answered > round).then_some(own)
     }
 
-    /// Drops the reports of a process that was not the member: their beats would outrank the member's.
+    /// Drops the reports of a process that was not the member: their sequence numbers would outrank the member's.
     pub(super) fn forget_reports(&mut self, node: NodeId) {
         if let Some(track) = self.tracks.get_mut(&node) {
             (track.report, track.answer) = (None, None);
@@ -286,7 +291,7 @@ impl Detector {
         }
     }
 
-    /// The process that a node was is no more.
+    /// Records that the node's process has exited.
     pub(super) fn ended(&mut self, node: NodeId) {
         if let Some(track) = self.tracks.get_mut(&node) {
             track.has_ended = true;
@@ -300,8 +305,8 @@ impl Detector {
         self.tracks.get(&node).is_some_and(|track| track.has_ended)
     }
 
-    /// Since the last tick so much time has passed. If that is far more than a tick, this node stood still: the others get
-    /// that time back, but for that of a ping, so that a node which is always late notices something too.
+    /// Discounts a local stall from every peer's silence; `elapsed` is the time since the last tick. One ping interval
+    /// still counts, so that a node that stalls constantly still detects failures.
     pub(super) fn forgive(&mut self, passed: u64, now: u64) {
         if passed < LATE_MS {
             return;
@@ -332,7 +337,7 @@ impl Detector {
         pinged.map(note).collect()
     }
 
-    /// Whether this is the latest that the node has said.
+    /// Records a ping. Returns whether it carries the node's most recent report.
     pub(super) fn pinged_by(&mut self, node: NodeId, report: Report, now: u64) -> bool {
         let Some(track) = self.tracks.get_mut(&node) else {
             return false;
@@ -343,7 +348,7 @@ impl Detector {
         self.learn(node, report, now)
     }
 
-    /// What the latest ping of a node claims; `leads` = it could.
+    /// Records whether the node's latest ping claimed a lease.
     pub(super) fn note_claim(&mut self, node: NodeId, leads: bool, claims: bool, now: u64) {
         if let Some(track) = self.tracks.get_mut(&node) {
             track.claimed = match claims {
@@ -357,8 +362,8 @@ impl Detector {
         }
     }
 
-    /// Whether it leads and does nothing about it for so long. The process that has led is gone if there is another: who has its
-    /// data in memory need not wait until that one has read its files.
+    /// Returns whether the node is a primary that has not claimed its lease for `for_ms`. There is no delay if it has
+    /// restarted since its last claim: a replica with the data in memory need not wait for it to load its files.
     pub(super) fn is_idle(&self, node: NodeId, now: u64, for_ms: u64) -> bool {
         let is_idle = |track: &Track| {
             let start = track.report.as_ref().map(|report| report.beat.start);
@@ -369,7 +374,7 @@ impl Detector {
         self.tracks.get(&node).is_some_and(is_idle)
     }
 
-    /// `round` = of our pings, which it answers.
+    /// Records the reply to ping round `round`.
     pub(super) fn ponged_by(&mut self, node: NodeId, round: u64, report: Report, now: Now) {
         let Some(track) = self.tracks.get_mut(&node) else {
             return;
@@ -411,7 +416,7 @@ impl Detector {
         true
     }
 
-    /// Some time has passed.
+    /// Suspects the peers that have timed out.
     pub(super) fn judge(&mut self, now: u64, settings: &Settings) {
         for track in self.tracks.values_mut() {
             let is_new = track.is_judged && !track.is_suspected;
@@ -420,20 +425,20 @@ impl Detector {
                 self.has_changed = true;
             }
             if !track.suspects.is_empty() && now >= track.reported_at + STALE_MS {
-                // What it said long ago is no news of anybody.
+                // Expire stale suspicions.
                 track.suspects.clear();
                 self.is_due = true;
             }
         }
     }
 
-    /// Whether whom we suspect is different since the last time.
+    /// Returns whether this node's suspicions have changed since the last call.
     pub(super) fn has_changed(&mut self) -> bool {
         self.is_due |= self.has_changed;
         std::mem::take(&mut self.has_changed)
     }
 
-    /// Passes verdicts; returns those that are different.
+    /// Recomputes the verdicts and returns those that changed.
     fn verdicts(&mut self, myself: NodeId, voters: &VoterSets, at: u64) -> Vec<(NodeId, Verdict)> {
         if !std::mem::take(&mut self.is_due) {
             return Vec::new();
@@ -469,7 +474,7 @@ impl Detector {
 }
 
 impl Failover {
-    /// Whom to ping: the voters, the own shard, and, as a voter, every primary that owns slots.
+    /// Selects the peers to ping: the voters, this node's shard and, on a voter, every primary that owns slots.
     pub(super) fn watch(&mut self, now: Now) {
         let Some(log_view) = &self.log_view else {
             return;
@@ -512,7 +517,7 @@ impl Failover {
             .for_each(|track| track.is_in_large_cluster = is_large);
     }
 
-    /// Whether it hears a majority of the voters, itself included if it votes.
+    /// Returns whether a quorum is reachable, counting this node if it is a voter.
     pub fn hears_majority(&self) -> bool {
         let Some(log_view) = &self.log_view else {
             return false;
@@ -521,7 +526,7 @@ impl Failover {
         log_view.voter_sets.is_majority(is_heard)
     }
 
-    /// Whether one is different.
+    /// Publishes changed verdicts. Returns whether there were any.
     pub(super) fn look_at_verdicts(&mut self) -> bool {
         let Some(log_view) = &self.log_view else {
             return false;

@@ -1,21 +1,21 @@
-//! A process that is known to have ended need not be waited for: neither its silence nor its lease.
+//! Fast failover when a process is known to have exited: neither the timeout nor the lease is waited for.
 //!
 //! ```text
-//!   its host has ended the link, and refuses another one ──▶ ProcessEnded ──▶ suspected at once, its lease is void here
+//!   its host closed the link and refuses a new one ──▶ ProcessExited ──▶ suspected at once; this voter's grant is dropped
 //! ```
 //!
-//! What the voters make of it is the usual way: a majority suspects, promises, and the log decides. Each goes by what it has
-//! found itself, so one that is wrong about it replaces nobody.
+//! The rest is a normal failover: a quorum suspects and fences the primary, and the promotion is committed. Each voter
+//! relies on its own observation, so a single false positive causes no failover.
 //!
-//! **If all of them are wrong** the primary lives, and nothing that they have promised is taken back: it hears no yes any more, and
-//! stops within [`LEASE_MS`](super::LEASE_MS). Until then two nodes may act, as if there were no lease: the old one may answer reads
-//! with what was, and acknowledge writes that are lost later, no more than one that is cut off from the others may lose anyway.
-//! Where writes wait for the replicas none is lost: those who follow another primary confirm nothing to it.
+//! **If a whole quorum is wrong**, the primary is alive but gets no more grants, and stops within
+//! [`LEASE_MS`](super::LEASE_MS). Until then two nodes may serve. The old one may return stale reads and acknowledge
+//! writes that are later lost, though no more than a partitioned primary can lose anyway. Durable mode loses nothing,
+//! because replicas of the new primary acknowledge nothing to the old one.
 
 use super::Failover;
 use crate::id::{NodeId, ShardId};
 
-/// How long after the last word of a primary a replica may still take in what it has sent before.
+/// How long after the last contact with a primary its replicas may still receive buffered data.
 const DRAIN_MS: u64 = 300;
 
 impl Failover {
@@ -26,8 +26,8 @@ impl Failover {
         }
     }
 
-    /// Whether a replica may still get more of the stream of a primary that has failed, and was `heard_at` last. Its host sends what
-    /// it was given before the process ended, so how much each replica has is known when its stream has ended.
+    /// Returns whether a replica may still be receiving the stream of a failed primary. The primary's kernel sends
+    /// buffered data after the process exits, so an offset is final only once the link has closed.
     pub(super) fn is_draining(&self, shard: ShardId, heard_at: u64, now: u64) -> bool {
         let Some(log_view) = &self.log_view else {
             return false;

@@ -1,5 +1,6 @@
-//! A voter's word: to whom it has extended the lease of a shard, and how long it must stick to that. It is kept in memory only;
-//! who has just started has forgotten it, and says nothing before it would have run out.
+//! The leases that a voter has granted.
+//!
+//! Grants are not persisted, so a restarted voter waits one grant period before it grants a lease.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ struct Grant {
     until: u64,
 }
 
-/// A claim that was not granted: that may be a matter of moments, when another's lease is just being given up.
+/// A claim that could not be granted yet. It is retried, since the previous holder may be about to release its lease.
 #[derive(Debug)]
 struct Refused {
     beat: Beat,
@@ -22,16 +23,16 @@ struct Refused {
     at: u64,
 }
 
-/// See the module.
+/// A voter's active grants and pending claims.
 #[derive(Debug)]
 pub(super) struct Grants {
-    /// From then on nothing is in force that was forgotten.
+    /// When all grants from before the restart have expired.
     knows_from: u64,
-    /// From then on nothing is in force that was granted by voters of an earlier time.
+    /// When all grants by previous voter sets have expired.
     settled_from: u64,
     voter_sets: VoterSets,
     grants: BTreeMap<ShardId, Grant>,
-    /// The last claims of nodes, this one included.
+    /// The latest ungranted claim of each node, including this one.
     refused: BTreeMap<NodeId, Refused>,
 }
 
@@ -46,7 +47,6 @@ impl Grants {
         }
     }
 
-    /// The voters are these.
     pub(super) fn look(&mut self, voter_sets: &VoterSets, now: u64) {
         if self.voter_sets != *voter_sets {
             self.voter_sets = voter_sets.clone();
@@ -54,12 +54,12 @@ impl Grants {
         }
     }
 
-    /// Whether whoever has a lease has it of the voters of today.
+    /// Returns whether every valid lease was granted by the current voters.
     pub(super) fn is_settled(&self, now: u64) -> bool {
         now >= self.settled_from
     }
 
-    /// Extends the lease of `holder`, unless somebody else has it.
+    /// Extends the lease of `holder` unless another node may hold it. Returns whether it was extended.
     pub(super) fn extend(&mut self, shard: ShardId, holder: NodeId, now: u64) -> bool {
         let is_taken = |grant: &Grant| {
             grant.holder != holder && now < grant.until && !is_off(Rule::LeasesAreExclusive)
@@ -73,21 +73,21 @@ impl Grants {
         true
     }
 
-    /// Whether nobody can have a lease any more because of what was granted to `holder`.
+    /// Returns whether all grants to `holder` have expired.
     pub(super) fn is_over(&self, holder: NodeId, now: u64) -> bool {
         let is_held = |grant: &Grant| grant.holder == holder && now < grant.until;
         let is_silent = now < self.knows_from && !is_off(Rule::StartersGrantNothing);
         (!is_silent && !self.grants.values().any(is_held)) || is_off(Rule::FencesOutlastLeases)
     }
 
-    /// When [`Grants::is_over`] becomes true by itself.
+    /// Returns when [`Grants::has_expired`] becomes true if nothing else changes.
     pub(super) fn end(&self, holder: NodeId) -> Option<u64> {
         let held = self.grants.values().filter(|grant| grant.holder == holder);
         let until = held.map(|grant| grant.until).max()?;
         Some(until.max(self.knows_from))
     }
 
-    /// `holder` has no lease but that of `kept`: it says so.
+    /// Drops the grants to `holder` for all shards except `kept`.
     pub(super) fn release(&mut self, holder: NodeId, kept: Option<ShardId>) {
         self.grants
             .retain(|&shard, grant| grant.holder != holder || Some(shard) == kept);
@@ -98,7 +98,7 @@ impl Grants {
 }
 
 impl Failover {
-    /// What the latest ping of a node claims; whether that is granted.
+    /// Handles the claim in a node's latest ping. Returns whether it was granted.
     pub(super) fn answer_claim(
         &mut self,
         from: NodeId,
@@ -113,7 +113,7 @@ impl Failover {
         claim.is_some_and(|claim| self.extends_or_waits(from, beat, claim, now))
     }
 
-    /// Whether this node extends a lease; if not, it does as soon as it may, unless the next claim comes before.
+    /// Grants a claim and returns true, or queues it until it can be granted or a newer one arrives.
     pub(super) fn extends_or_waits(
         &mut self,
         holder: NodeId,
@@ -131,8 +131,7 @@ impl Failover {
         is_extended
     }
 
-    /// Whatever has happened: a claim may be granted by now. The lease runs from when it was made, so that is as good as an answer
-    /// that was long on its way.
+    /// Retries pending claims. A lease runs from when it was claimed, so a late grant is as safe as a delayed pong.
     pub(super) fn look_at_refused(&mut self, now: u64) {
         for (holder, refused) in std::mem::take(&mut self.grants.refused) {
             if now >= refused.at + LEASE_MS {
@@ -153,7 +152,7 @@ impl Failover {
         }
     }
 
-    /// Whether this node, as a voter, extends a lease.
+    /// Extends the lease if this node is a voter and the claim is valid. Returns whether it was extended.
     pub(super) fn extends(&mut self, holder: NodeId, claim: &Claim, now: u64) -> bool {
         let Some(log_view) = &self.log_view else {
             return false;
@@ -162,10 +161,10 @@ impl Failover {
         let is_primary = log_view.topology.role(holder) == Some(Role::Primary(claim.shard));
         let epoch = self.shard(claim.shard).map_or(0, |led| led.epoch);
         let counts_the_same = voter_sets.coming.iter().eq(&claim.voters);
-        // A majority has written down who follows, or will: one of them is in every other majority, also after a start in which
-        // it has forgotten its promise, and as long as it does not know that this is decided.
+        // A committed promotion is in the log of at least one voter of every quorum. That voter must refuse, even if a
+        // restart erased its promise and it does not know yet that the entry is committed.
         let may_be_deposed = log_view.may_be_deposed.contains(&holder);
-        // Whoever does not get our answers would not learn of it anyway.
+        // A suspected holder would not receive the grant anyway.
         let is_possible = voter_sets.has(self.myself)
             && is_primary
             && counts_the_same

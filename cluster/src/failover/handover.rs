@@ -1,14 +1,14 @@
-//! CLUSTER FAILOVER without FORCE: the replica asks, the primary stops writing, the replica catches up and is made primary.
+//! CLUSTER FAILOVER without FORCE: the primary pauses writes, and the replica catches up and is promoted.
 //!
 //! ```text
-//!   replica                                   primary
-//!   HandOver{round, epoch} ──────────────────▶ pauses writes; says when they stand still, and where
-//!   waits until it is there ◀────────────────── Paused{round, position}
-//!   proposes to be promoted ────▶ the log ────▶ applies it: a replica from then on, writes go on elsewhere
+//!   replica                                     primary
+//!   Requested{round, epoch} ──────────────────▶ pauses writes
+//!   catches up to the position ◀─────────────── Paused{round, position}
+//!   proposes its promotion ────▶ Raft log ────▶ applies it and becomes a replica
 //! ```
 //!
-//! Nothing is lost: the replica gives up earlier than the primary goes on. What it has not proposed yet can be given up at once,
-//! at either end.
+//! No write is lost, because the replica times out before the primary resumes. Either side can abort until the
+//! promotion is proposed.
 
 use super::{AGAIN_MS, Beat, Cause, Effect, Failover, Message, Position, Stage};
 use crate::id::{NodeId, ShardId};
@@ -19,21 +19,21 @@ use crate::view::Verdict;
 
 /// How long a replica tries to take over, as in Redis.
 pub const PATIENCE_MS: u64 = 5000;
-/// How much longer a primary that hears nothing stays paused: what was proposed last may still be decided.
+/// How much longer than [`TIMEOUT_MS`] the primary stays paused, since a late proposal may still be committed.
 const LONGER_MS: u64 = 1000;
 
-/// Who has asked for it.
+/// The initiator of a handover.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Requester {
-    /// A client's of this node, who waits for it.
+    /// A local client, which waits for the result.
     Client(u64),
-    /// Also a client's, who wants this node to lead even if the primary is down.
+    /// A local client that wants a forced failover if the primary is down.
     Successor(u64),
-    /// The primary's.
+    /// The primary, which is shutting down.
     Primary { offer: Beat },
 }
 
-/// A hand-over that this replica has asked for.
+/// The replica's side of a handover.
 #[derive(Debug)]
 struct Request {
     by: Requester,
@@ -43,57 +43,57 @@ struct Request {
     epoch: u64,
     begun_at: u64,
     asked_at: u64,
-    /// Where the primary stands still.
+    /// The position at which the primary paused.
     goal: Option<Position>,
     is_proposed: bool,
 }
 
-/// The primary's side.
+/// The primary's side of a handover.
 #[derive(Debug)]
 struct Pause {
     replica: NodeId,
     round: Beat,
     until: u64,
     position: Option<Position>,
-    /// It is to be given up, if that can be done; see [`Recall`].
+    /// Set while the primary is trying to abort.
     recall: Option<Recall>,
 }
 
-/// The primary wants its place back.
+/// The primary's attempt to abort a handover.
 #[derive(Debug, Default)]
 struct Recall {
-    /// Who waits for it.
+    /// The clients waiting for the result.
     clients: Vec<u64>,
     said_at: u64,
 }
 
-/// What replica and primary say.
+/// A message of the handover protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum HandOver {
-    /// Pause, and tell where. `offer` = the primary's, if it has offered its place.
+    /// The replica requests a write pause. `offer` is set if it responds to the primary's offer.
     Asked {
         round: Beat,
         epoch: u64,
         offer: Option<Beat>,
     },
-    /// No.
+    /// The primary refuses the request.
     Declined { round: Beat },
-    /// Writes stand still here.
+    /// The primary has paused writes at this position.
     Paused { round: Beat, position: Position },
-    /// Nothing comes of it: go on.
+    /// The replica has given up, so the primary may resume writes.
     CalledOff { round: Beat },
-    /// The primary is about to end: take its place.
+    /// The primary is shutting down and offers its role.
     Offered { offer: Beat, epoch: u64 },
-    /// The primary would rather keep its place: call it off, if that can be done.
+    /// The primary wants the replica to cancel, unless it has already proposed.
     Recalled { round: Beat },
 }
 
-/// See the module.
+/// A node's handover state, as replica and as primary.
 #[derive(Debug, Default)]
 pub(super) struct HandOvers {
     request: Option<Request>,
     pause: Option<Pause>,
-    /// Rounds that were ever begun.
+    /// Number of handovers started.
     rounds: u64,
 }
 
@@ -107,13 +107,13 @@ impl Request {
 }
 
 impl HandOvers {
-    /// Why this node has proposed itself, if it has, and since when that was wanted.
+    /// Returns the cause and start time of the handover if this node has proposed its promotion.
     pub(super) fn proposed(&self) -> Option<(Cause, u64)> {
         let request = self.request.as_ref().filter(|request| request.is_proposed);
         request.map(|request| (request.cause(), request.begun_at))
     }
 
-    /// As INFO says it.
+    /// Returns the state as shown in INFO.
     pub(super) fn state(&self) -> &'static str {
         match (&self.request, &self.pause) {
             (Some(request), _) if request.is_proposed => "failover-in-progress",
@@ -123,9 +123,9 @@ impl HandOvers {
     }
 }
 
-/// The replica.
+/// Replica side.
 impl Failover {
-    /// A client of this node wants it to be the primary.
+    /// Starts a handover to this node for a client.
     pub(super) fn request_hand_over(&mut self, by: Requester, now: u64) {
         match self.new_request(by, now) {
             Ok(request) => self.handovers.request = Some(request),
@@ -133,7 +133,7 @@ impl Failover {
         }
     }
 
-    /// The primary wants it. Who does not say yes is not asked for ever: the primary offers its place to the next one.
+    /// Handles the primary's offer. No refusal is sent: the primary times out and tries the next replica.
     fn offered(&mut self, from: NodeId, offer: Beat, epoch: u64, now: u64) {
         if let Ok(request) = self.new_request(Requester::Primary { offer }, now)
             && (request.primary, request.epoch) == (from, epoch)
@@ -153,7 +153,7 @@ impl Failover {
         let Some(led) = log_view.topology.shards().get(&shard) else {
             return Err(Refusal::UnknownPrimary);
         };
-        // Who goes on without the primary in any case need not wait for the verdict.
+        // A requester that falls back to FORCE need not wait for the verdict.
         let is_cut_off =
             matches!(by, Requester::Successor(_)) && !self.detector.has_link(led.primary);
         if is_cut_off || self.detector.verdict(led.primary) != Verdict::Reachable {
@@ -200,16 +200,16 @@ impl Failover {
         if let Some(outcome) = self.outcome(request, now) {
             return self.end_request(outcome);
         }
-        // What it has without the primary's stream may be something else.
+        // Without a live replication link, the same offset may refer to different data.
         let own = self.own.filter(|own| own.is_linked && own.is_whole);
-        // Right after a change of the voters nobody may begin to lead, and without the stream nobody catches up: the primary goes on
-        // writing until then.
+        // A new primary cannot serve right after a voter change, and a replica cannot catch up without its link. Do not
+        // pause writes in either case.
         let may_lead = (self.is_free() || self.grants.is_settled(now)) && own.is_some();
         let Some(request) = &mut self.handovers.request else {
             return;
         };
         if own.is_none() && !is_off(Rule::HandOversCatchUp) {
-            // The primary may have started again, and gone on: only its next word counts.
+            // The primary may have restarted and resumed writes, so request its position again.
             request.goal = None;
         }
         let has_come = |goal: Position| {
@@ -242,7 +242,7 @@ impl Failover {
         }
     }
 
-    /// The link to a node is gone: if that has started again, it does not know that it has paused.
+    /// Discards the pause position when the link to the primary is lost, because a pause does not survive a restart.
     pub(super) fn doubt_pause(&mut self, node: NodeId) {
         let request = self.handovers.request.as_mut();
         if let Some(request) = request.filter(|request| request.primary == node) {
@@ -262,7 +262,7 @@ impl Failover {
         self.answer(request.by, outcome);
     }
 
-    /// The primary wants its place back. What is proposed may be decided.
+    /// Handles the primary's abort request. Ignored after the proposal, which may be committed.
     fn recalled(&mut self, from: NodeId, round: Beat) {
         let may_end = |request: &Request| {
             (request.primary, request.round) == (from, round) && !request.is_proposed
@@ -272,7 +272,7 @@ impl Failover {
         }
     }
 
-    /// What has become of it, if that is known.
+    /// Returns the result of the handover, or `None` while it is in progress.
     fn outcome(&self, request: &Request, now: u64) -> Option<Result<(), Refusal>> {
         let led = self
             .log_view
@@ -313,7 +313,7 @@ impl Failover {
     }
 }
 
-/// The primary.
+/// Primary side.
 impl Failover {
     fn asked(&mut self, replica: NodeId, asked: (Beat, u64, Option<Beat>), now: u64) {
         let (round, epoch, offer) = asked;
@@ -327,7 +327,7 @@ impl Failover {
             let led = self.shard(shard)?;
             (led.epoch == epoch && self.role(replica) == Some(Role::Replica(shard))).then_some(())
         });
-        // A replica that stood still may take up what was offered long ago.
+        // A stalled replica may respond to a withdrawn offer.
         let is_meant = offer.is_none_or(|offer| self.offers(offer));
         if led.is_none() || self.handovers.pause.is_some() || !is_meant {
             let declined = HandOver::Declined { round };
@@ -347,7 +347,7 @@ impl Failover {
         });
     }
 
-    /// No write is under way any more, and none begins.
+    /// Records that writes are paused and sends the position to the replica.
     pub(super) fn paused(&mut self, round: Beat, position: Position) {
         if let Some(pause) = &mut self.handovers.pause
             && pause.round == round
@@ -368,13 +368,13 @@ impl Failover {
         }
     }
 
-    /// Whether a replica is about to take this node's place.
+    /// Returns whether this primary is pausing writes for a handover.
     pub(super) fn is_handing_over(&self) -> bool {
         self.handovers.pause.is_some()
     }
 
-    /// This node's place is wanted back, by a client or by the node itself. Where the stream ends may be known to the replica,
-    /// which then may have proposed it; else nobody has.
+    /// Aborts the handover on the primary. Once the pause position has been sent, the replica may have proposed its
+    /// promotion and must confirm the abort.
     pub(super) fn recall(&mut self, client: Option<u64>, now: u64) {
         let Some(pause) = &mut self.handovers.pause else {
             return;
@@ -410,7 +410,7 @@ impl Failover {
         }
     }
 
-    /// The pause is over; who wanted the place back has it, or has not.
+    /// Resumes writes and replies to the clients that requested an abort.
     fn go_on(&mut self, recalled: Result<(), Refusal>) {
         let pause = self.handovers.pause.take();
         let recall = pause.and_then(|pause| pause.recall);
@@ -421,7 +421,7 @@ impl Failover {
     }
 }
 
-/// Both.
+/// Both sides.
 impl Failover {
     /// CLUSTER FAILOVER ABORT.
     pub(super) fn abort(&mut self, client: u64, now: u64) {

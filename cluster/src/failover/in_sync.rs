@@ -1,19 +1,21 @@
-//! The primary: whose acknowledgements its replies wait for, and who is in sync by the log.
+//! The primary's management of the in-sync set, and of the replicas whose acknowledgements its replies wait for.
 //!
 //! ```text
-//!   a replica that keeps up ──▶ Await{.., it} ──it has all that was there then──▶ SetInSync ──▶ the log: it may succeed
-//!   one that lags for isr-timeout ──▶ SetInSync without it ──▶ the log ──▶ Await{..}
+//!   replica keeps up ──▶ AwaitReplicas with it ──▶ it catches up ──▶ SetInSync with it ──▶ committed: promotable
+//!   replica lags for isr-timeout ──▶ SetInSync without it ──▶ committed ──▶ AwaitReplicas without it
 //! ```
 //!
-//! The set in the log never shrinks below `min-insync`. Instead the primary reports the replicas that lag and refuses writes, so
-//! those replicas keep every acknowledged write and stay eligible (Kafka's eligible leader replicas).
+//! The set in the log never shrinks below `min-insync`. Instead the primary reports the replicas that lag and refuses
+//! writes, so those replicas keep every acknowledged write and stay eligible (Kafka's eligible leader replicas).
 //!
-//! **Why nothing is lost that was acknowledged.** Whoever may be promoted by the log, as it is or as this node has asked for it
-//! to be, is waited for: what was acknowledged is there. A replica that was promoted acknowledges nothing to its old primary any
-//! more, whatever that one believes; so its word is missing there, without any clock. Those who were in sync with the old
-//! primary stay so with the new one: it waits for them until the log has let them go. A primary that starts again does not know
-//! what it has asked the log for before: it waits for everybody until the log has taken its word, which outdates that. As long as
-//! it does not know what the log has decided it knows even less: the next entry may outdate what it reads there.
+//! **No acknowledged write is lost:**
+//!
+//! - The primary waits for every replica that is promotable under the committed set or under one that it has proposed.
+//! - A promoted replica stops acknowledging to the old primary, which blocks that primary's replies without relying on
+//!   clocks.
+//! - A new primary inherits the in-sync set, and waits for its members until their removal is committed.
+//! - A restarted primary has forgotten its proposals. It waits for all replicas until its log is known to be current
+//!   and a new proposal has been committed, which invalidates the earlier ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,21 +25,21 @@ use crate::id::{NodeId, ShardId};
 use crate::switches::{Rule, is_off};
 use crate::topology::{AckMode, Change, InSync, Role, Shard, Topology};
 
-/// A replica that lacks more does not keep up yet: writes would wait for it.
+/// Maximum lag in bytes at which a replica may start to join the in-sync set, since writes then wait for it.
 const BEHIND_MAX: u64 = 1 << 20;
-/// How long a replica that did not keep up is left alone.
+/// Backoff after a replica has failed to catch up.
 const REST_MS: u64 = 3000;
 /// How long a proposal may take before it is made again.
 const PROPOSAL_MS: u64 = 5000;
-/// A look that comes so late says nothing about others.
+/// A longer gap between samples is a local stall and does not count as replica lag.
 const LATE_MS: u64 = 200;
 
-/// How far a primary and its replicas are at a moment.
+/// A sample of the replication offsets of a primary and its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Stream {
-    /// Where the primary's stream ends.
+    /// The primary's offset.
     pub offset: u64,
-    /// Up to where those that are linked have it for good.
+    /// The durably acknowledged offset of each connected replica.
     pub replicas: BTreeMap<NodeId, u64>,
     /// Replicas that are shutting down or have exited. They leave the in-sync set without waiting for `isr-timeout`.
     pub leaving: BTreeSet<NodeId>,
@@ -45,23 +47,23 @@ pub struct Stream {
     pub has_grace: bool,
 }
 
-/// See the module.
+/// Maintains the in-sync set while this node is a primary.
 #[derive(Debug, Default)]
 pub(super) struct InSyncTracker {
-    /// What the operator has asked for, until the log says it. That a mode becomes weaker must be said to the primary.
+    /// The configured mode to propose, if any. A downgrade to async only counts if it is configured on the primary.
     wanted: Option<AckMode>,
     led: Option<LedShard>,
-    /// This node has known once since its start what the log has decided.
+    /// Whether this node's log has been confirmed as current since startup.
     has_begun: bool,
 }
 
-/// The shard that this node leads.
+/// In-sync state of the shard whose primary is this node.
 #[derive(Debug)]
 struct LedShard {
     shard: ShardId,
-    /// As replies wait for them; none = that must be said anew.
+    /// The replicas that replies wait for. `None` forces the next [`Effect::AwaitReplicas`].
     awaited: Option<BTreeSet<NodeId>>,
-    /// Of the log, when it was looked at last.
+    /// The committed in-sync set at the last check.
     in_sync: BTreeSet<NodeId>,
     /// Members of that set that lag, as last announced, and as the data plane has applied by now.
     lagging: BTreeSet<NodeId>,
@@ -71,42 +73,42 @@ struct LedShard {
     marks: BTreeMap<NodeId, Mark>,
     joining: Option<Joining>,
     proposed: Option<Proposed>,
-    /// The revision of the shard about which this node may have proposed something before its start.
+    /// The shard revision for which a proposal from before the restart may still be in flight.
     forgotten: Option<u64>,
     rests_until: u64,
     looked_at: u64,
 }
 
-/// A replica in sync reached this offset, where the stream ended then.
+/// The primary's offset at time `at`. A replica lags if it does not reach it within `isr-timeout`.
 #[derive(Debug, Clone, Copy)]
 struct Mark {
     offset: u64,
     at: u64,
 }
 
-/// A replica that is waited for already.
+/// A replica that replies already wait for, but that is not in the in-sync set yet.
 #[derive(Debug, Clone, Copy)]
 struct Joining {
     replica: NodeId,
     since: u64,
-    /// What may have been acknowledged without it ends here; none = it is not known yet.
+    /// The highest offset that may have been acknowledged without this replica, once known.
     goal: Option<u64>,
 }
 
-/// What the log was asked to say.
+/// The in-flight `SetInSync` proposals for one epoch and revision.
 #[derive(Debug)]
 struct Proposed {
     expected_epoch: u64,
     expected_revision: u64,
     at: u64,
-    /// All who were proposed so: whatever was asked may still be decided.
+    /// The union of the proposed sets, since any of them may still be committed.
     replicas: BTreeSet<NodeId>,
-    /// The log was asked to promise less: then anybody may follow.
+    /// Whether async mode was proposed, which makes every replica promotable.
     is_weak: bool,
 }
 
 impl InSyncTracker {
-    /// The parameters are those of a node that starts.
+    /// Creates a tracker for a node that starts with `ack_mode` configured.
     pub(super) fn new(ack_mode: AckMode) -> InSyncTracker {
         InSyncTracker {
             wanted: (ack_mode == AckMode::Durable).then_some(ack_mode),
@@ -115,7 +117,7 @@ impl InSyncTracker {
         }
     }
 
-    /// What is to be promised for a shard.
+    /// Returns the mode that the shard should have.
     fn mode(&self, shard: &Shard) -> AckMode {
         self.wanted.unwrap_or(shard.ack_mode)
     }
@@ -139,13 +141,13 @@ impl LedShard {
         }
     }
 
-    /// Whether anybody may be the one who follows, by what this node has asked for and wants no more.
+    /// Returns whether a forgotten or obsolete proposal could make any replica promotable.
     fn is_open(&self, mode: AckMode) -> bool {
         let is_weak = self.proposed.as_ref().is_some_and(|made| made.is_weak);
         self.forgotten.is_some() || (is_weak && mode == AckMode::Durable)
     }
 
-    /// What the log may say of the replicas by now, and what it is about to say.
+    /// Returns the replicas that are, may already be, or are about to be in the in-sync set.
     fn wants_awaited(
         &self,
         mode: AckMode,
@@ -160,7 +162,7 @@ impl LedShard {
         all.copied().collect()
     }
 
-    /// What was proposed may not be decided any more once the shard is another one.
+    /// Drops proposals that can no longer succeed because the shard's epoch or revision has changed.
     fn forget_decided(&mut self, shard: &Shard) {
         self.proposed.take_if(|made| {
             (made.expected_epoch, made.expected_revision) != (shard.epoch, shard.revision)
@@ -183,7 +185,7 @@ impl LedShard {
         made.replicas.extend(&said.replicas);
     }
 
-    /// The replicas have come so far. Those of whom nothing is heard stand still.
+    /// Updates the lag marks. Unreachable replicas count as making no progress.
     fn note(&mut self, stream: &Stream, is_heard: impl Fn(NodeId) -> bool, now: u64) {
         let passed = now.saturating_sub(self.looked_at);
         self.looked_at = now;
@@ -209,7 +211,7 @@ impl LedShard {
         }
     }
 
-    /// Those in sync without the ones that lag for too long.
+    /// Returns the in-sync set without the replicas that have lagged for longer than `isr-timeout`.
     fn without_laggards(&self, isr_timeout_ms: u64, now: u64) -> BTreeSet<NodeId> {
         let lags = |replica: &NodeId| {
             let mark = self.marks.get(replica);
@@ -219,7 +221,7 @@ impl LedShard {
         in_sync.filter(|replica| !lags(replica)).copied().collect()
     }
 
-    /// One after the other; whoever does not come up in time has a rest.
+    /// Lets one replica at a time catch up, and backs off if it times out.
     fn look_at_joining(
         &mut self,
         stream: &Stream,
@@ -245,7 +247,7 @@ impl LedShard {
         }
     }
 
-    /// Who is in sync, as it is.
+    /// Returns the in-sync set that the current offsets call for.
     fn due(&self, mode: AckMode, stream: &Stream, patience_ms: u64, now: u64) -> BTreeSet<NodeId> {
         if mode == AckMode::Async {
             return BTreeSet::new();
@@ -263,7 +265,7 @@ impl LedShard {
 }
 
 impl Failover {
-    /// The parameters have changed, from this mode.
+    /// Handles a settings change; `before` is the previous mode.
     pub(super) fn mode_was(&mut self, before: AckMode) {
         let now = self.settings.ack_mode;
         if now == before {
@@ -281,13 +283,13 @@ impl Failover {
             .is_some_and(|led| !led.lagging.is_empty())
     }
 
-    /// The shard that this node leads, in the topology that says so.
+    /// Returns this node's shard and the topology, if this node is a primary.
     fn own_shard(&self) -> Option<(ShardId, Arc<Topology>)> {
         let shard = self.led_by(self.myself)?;
         Some((shard, self.log_view.as_ref()?.topology.clone()))
     }
 
-    /// Whoever the log names is waited for. Before anything else follows from the log.
+    /// Makes replies wait for the committed in-sync set. Must run before other reactions to a log change.
     pub(super) fn look_at_in_sync(&mut self, now: u64) {
         let own = self.own_shard();
         let id = own.as_ref().map(|(id, _)| *id);
@@ -311,11 +313,11 @@ impl Failover {
             .as_ref()
             .and_then(|(id, topology)| Some((topology, topology.shards().get(id)?)));
         let (Some((topology, shard)), Some(led)) = (place, &mut self.keeping.led) else {
-            // Said to a primary that is none any more.
+            // A pending downgrade is void once this node is no longer primary.
             self.keeping.wanted.take_if(|mode| *mode == AckMode::Async);
             return;
         };
-        // Stronger ones are asked for again by whoever leads next.
+        // A completed downgrade is cleared. Durable stays wanted, so that it is proposed again after a promotion.
         let is_weak = shard.ack_mode == AckMode::Async;
         self.keeping
             .wanted
@@ -331,7 +333,7 @@ impl Failover {
         let healthy = in_sync.difference(&led.applied_lagging).count();
         let before = std::mem::replace(&mut led.healthy, healthy);
         if before + 1 >= least && healthy + 1 < least && !is_weak {
-            // It was executed for more of them than there are.
+            // Pending writes can no longer reach `min-insync` nodes.
             self.effects.push(Effect::GiveUp);
             led.awaited = None;
         }
@@ -352,8 +354,10 @@ impl Failover {
         }
     }
 
-    /// How far everybody is, read after all that was to be waited for is. Who has lost its data, or does not know whether it
-    /// still leads, has nothing to say of others: they may have what it lacks, and nobody can copy from it.
+    /// Proposes in-sync set changes from offsets sampled after the last [`Effect::AwaitReplicas`] took effect.
+    ///
+    /// A primary that has lost data or may be stale must not remove replicas: they may have data that it lacks, and
+    /// they cannot sync from it.
     pub(super) fn streamed(&mut self, stream: &Stream, now: u64) {
         if !self.is_fit_to_lead() {
             return;
@@ -410,7 +414,7 @@ impl Failover {
     }
 }
 
-/// Whether a replica lacks so little that writes may wait for it.
+/// Returns whether a replica is close enough for writes to wait for it.
 fn keeps_up(stream: &Stream, replica: NodeId) -> bool {
     let has = stream.replicas.get(&replica);
     has.is_some_and(|has| has + BEHIND_MAX >= stream.offset) && !stream.leaving.contains(&replica)

@@ -1,20 +1,20 @@
-//! What nodes tell each other about themselves and about the silent ones.
+//! Heartbeats and other messages of the failover protocol.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Fence, Fenced, HandOver, Impairment, StepDown, Succession};
 use crate::id::{NodeId, ShardId};
 
-/// A node's rounds of pings count up, over its starts. Links may repeat and turn round what they carry; the later beat is the
-/// later word.
+/// A sequence number that increases across restarts. Links may duplicate and reorder messages; the higher number is
+/// newer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Beat {
-    /// How often the node was started.
+    /// How many times the node has been started.
     pub start: u64,
     pub number: u64,
 }
 
-/// How far a node's data goes in the stream of its shard.
+/// A node's position in its shard's replication stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Position {
     /// The shard's epoch when the node last had the data of its primary; see [`crate::dataset`].
@@ -22,16 +22,16 @@ pub struct Position {
     pub offset: u64,
 }
 
-/// How a node's data stands.
+/// The state of a node's dataset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Own {
     pub position: Position,
-    /// A replica: whether its stream flows.
+    /// Whether the node is a replica whose replication link is up.
     pub is_linked: bool,
-    /// Whether it has everything up to its position. Not before its first sync with the shard, not during a full resync, and
-    /// not after a start without what it had confirmed before.
+    /// Whether it has all data up to its position. False before its first sync with the shard, during a full resync,
+    /// and after a restart that lost acknowledged data.
     pub is_whole: bool,
-    /// `replica-priority`: the lowest first, 0 = never; 0 too with `cluster-replica-no-failover`.
+    /// `replica-priority`: lower is preferred, and 0 prevents promotion. Also 0 with `cluster-replica-no-failover`.
     pub priority: u32,
 }
 
@@ -46,38 +46,38 @@ impl Own {
     }
 }
 
-/// What a node says of itself in each ping and each answer.
+/// The sender's state, included in every ping and pong.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Its last round of pings.
+    /// The sender's latest ping round.
     pub beat: Beat,
-    /// None as long as it does not know: it is still reading its files.
+    /// `None` while the sender is loading its files.
     pub own: Option<Own>,
-    /// Whom it does not hear. Counts if it votes.
+    /// The nodes that the sender suspects. Only counted if it is a voter.
     pub suspects: Vec<NodeId>,
 }
 
-/// A primary wants its lease extended.
+/// A primary's request to extend its lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub shard: ShardId,
-    /// The voters of whom it needs a majority, by the end of its log.
+    /// The voters as of the end of the sender's log.
     pub voters: Vec<NodeId>,
-    /// How the sender has come to lead.
+    /// The failover that promoted the sender.
     pub succession: Option<Succession>,
 }
 
-/// Without a claim the sender gives up what it had claimed before.
+/// A heartbeat. A ping without a claim releases the sender's lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ping {
     pub report: Report,
     pub claim: Option<Claim>,
 }
 
-/// The answer, always.
+/// The reply to every ping.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pong {
-    /// The ping's beat.
+    /// The sequence number of the ping.
     pub answers: Beat,
     /// The claim was granted.
     pub is_extended: bool,
@@ -92,16 +92,16 @@ pub struct Status {
     pub is_spare: bool,
 }
 
-/// All of it.
+/// A message of the failover protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     Ping(Ping),
     Pong(Pong),
-    /// The leader asks a voter not to extend the lease of a primary.
+    /// The Raft leader requests that a voter stop extending a primary's lease.
     Fence(Fence),
-    /// The voter has not for the length of a lease, and will not for a while.
+    /// The voter's grant has expired, and it promises not to renew it for a while.
     Fenced(Fenced),
-    /// It may again.
+    /// The Raft leader releases the voter from that promise.
     Spare(Fence),
     HandOver(HandOver),
     Status(Status),

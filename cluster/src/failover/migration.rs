@@ -1,8 +1,8 @@
-//! Replicas move to primaries that have lost theirs (`cluster-migration-barrier`, `cluster-allow-replica-migration`): the leader
-//! of the log takes one from the shard with the most, if enough of them stay.
+//! Replica migration (`cluster-migration-barrier`, `cluster-allow-replica-migration`): the Raft leader moves a replica
+//! from the shard with the most replicas to an orphaned primary, if enough remain.
 //!
-//! A shard counts as orphaned while it has replicas, all of which have failed: one that never had any is left alone. When they
-//! come back nothing moves back, so nothing moves to and fro.
+//! A shard is orphaned if it has replicas and all of them have failed; one that never had any is left alone. Replicas
+//! do not move back when the failed ones return, which avoids flapping.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use crate::id::{NodeId, ShardId};
 use crate::topology::{Change, Shard};
 use crate::view::Verdict;
 
-/// How long a shard is without before one moves: a restart takes less. As in Redis.
+/// How long a shard is orphaned before a replica moves, as in Redis. A restart takes less.
 const DELAY_MS: u64 = 5000;
 const REST_MS: u64 = 5000;
 
-/// See the module.
+/// The Raft leader's replica migration state.
 #[derive(Debug, Default)]
 pub(super) struct Migrations {
-    /// Since when a shard has no working replica.
+    /// When each shard became orphaned.
     orphaned: BTreeMap<ShardId, u64>,
-    /// When one was moved last. One at a time: the next is judged by what has become of it.
+    /// When the last migration was proposed. They run one at a time, so that each sees the result of the previous one.
     proposed_at: Option<u64>,
 }
 
@@ -47,7 +47,7 @@ impl Failover {
         }
     }
 
-    /// Shards with slots, a primary that is there, and no replica that is.
+    /// Returns the shards with slots and a reachable primary whose replicas have all failed.
     fn orphans(&self) -> Vec<ShardId> {
         let Some(log_view) = &self.log_view else {
             return Vec::new();
@@ -68,12 +68,12 @@ impl Failover {
         shards.filter(is_orphaned).map(|(&id, _)| id).collect()
     }
 
-    /// Whether nobody is about to take the place of its primary.
+    /// Returns whether the shard's primary is reachable and no failover is in progress.
     fn is_settled(&self, id: ShardId, shard: &Shard) -> bool {
         self.detector.verdict(shard.primary) == Verdict::Reachable && !self.is_replacing(id)
     }
 
-    /// Who is to move to the shard, and its primary.
+    /// Returns the replica to move and its new primary.
     fn migrant(&self, orphan: ShardId) -> Option<(NodeId, NodeId)> {
         let barrier = self.settings.migration_barrier?;
         let topology = &self.log_view.as_ref()?.topology;
@@ -87,12 +87,12 @@ impl Failover {
         let donors = donors.map(|(&id, _)| working(id));
         let most = donors.max_by_key(Vec::len)?;
         let is_enough = u32::try_from(most.len()).is_ok_and(|count| count > barrier);
-        // They are in the order of their names.
+        // Pick the lowest node ID.
         let node = most.first().copied().filter(|_| is_enough)?;
         Some((node, primary))
     }
 
-    /// Whether a replica is there and has the stream of its primary.
+    /// Returns whether a replica is reachable, linked to its primary and has complete data.
     pub(super) fn works(&self, node: NodeId) -> bool {
         self.detector.verdict(node) == Verdict::Reachable
             && self

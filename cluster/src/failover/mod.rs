@@ -1,32 +1,33 @@
-//! Who is heard, who may act as primary, and who follows a primary that is gone: events in, effects out, like the machine
-//! beside it. The machine keeps the log; this part keeps time, and proposes.
+//! Failure detection, primary leases and failover, as a pure state machine. The cluster's `Machine` owns the Raft log;
+//! this module tracks time and proposes changes to that log.
 //!
 //! ```text
-//!                       ┌─ detector.rs    whom this node hears, whom it suspects; whom a majority suspects has failed
+//!                       ┌─ detector.rs      suspects silent peers; a peer that a quorum suspects has failed
 //!   pings, pongs, links │
-//!   topology, ticks ──▶ ├─ ended.rs       processes that are known to have ended: nobody waits for them
-//!                       ├─ grants.rs      the voter: whose lease it has extended, and must not give to another
-//!                       ├─ authority.rs   the primary: may it act, and until when
-//!                       ├─ decision.rs    the leader: fence a failed primary, then propose its successor
-//!                       ├─ restart.rs     after a restart: whether another member has more data
-//!                       ├─ in_sync.rs     the primary: which replicas its replies wait for
-//!                       ├─ handover.rs    CLUSTER FAILOVER: both sides of a planned change
-//!                       ├─ departure.rs   a primary that is about to end offers its place
-//!                       ├─ migration.rs   the leader: a replica for a primary that has lost its own
-//!                       ├─ step_down.rs   a primary that runs but cannot serve
-//!                       ├─ replacement.rs the leader: spares for dead members, and their removal
-//!                       ├─ availability.rs  what probes and the log report
-//!                       └─ succession.rs  what is told and remembered of a failover
+//!   topology, ticks ──▶ ├─ process_exit.rs  fast path for processes that are known to have exited
+//!                       ├─ grants.rs        voter: the leases that it has granted
+//!                       ├─ authority.rs     primary: whether it may serve, and until when
+//!                       ├─ decision.rs      Raft leader: fences a failed primary, then proposes a promotion
+//!                       ├─ restart.rs       after a restart: whether another member has more data
+//!                       ├─ in_sync.rs       primary: which replicas its replies wait for
+//!                       ├─ handover.rs      both sides of CLUSTER FAILOVER
+//!                       ├─ shutdown.rs      primary: hands over before it shuts down
+//!                       ├─ migration.rs     Raft leader: moves replicas to orphaned primaries
+//!                       ├─ step_down.rs     a primary that runs but cannot serve
+//!                       ├─ replacement.rs   Raft leader: replaces and removes dead members
+//!                       ├─ availability.rs  status for probes and logs
+//!                       └─ progress.rs      logs and records failovers
 //! ```
 //!
-//! **Why no two nodes act for a shard at once.** A primary's lease runs [`LEASE_MS`] from the moment it *sent* the ping that a
-//! majority of the voters said yes to. A voter that said yes says it to nobody else about that shard for a tenth longer, so
-//! clocks may run at rates that differ by some percent. Two majorities share a voter. Which voters a primary counts is
-//! written in its ping, and a voter whose log holds other voters says no: that keeps majorities of different times apart.
+//! **At most one node serves a shard.** A primary's lease lasts [`LEASE_MS`] from when it *sent* a ping that a quorum
+//! granted. A voter grants no other node a lease on that shard for 10% longer, which tolerates clock drift of a few
+//! percent. Any two quorums share a voter. Each ping lists the voters that the primary counts, and a voter whose log
+//! has a different set refuses, so quorums from different configurations cannot be mixed.
 //!
-//! **Why a failover loses little.** Before the leader proposes a successor, a majority says that it has extended the old
-//! primary's lease for that time no more and will not for a while: what the old primary still acknowledges, it acknowledges
-//! before the successor is chosen. The fence's wait runs from the last extension, so it overlaps with the suspicion.
+//! **A failover loses few writes.** Before the Raft leader proposes a promotion, a quorum confirms that its grants to
+//! the old primary have expired and promises not to renew them for a while. The old primary therefore stops
+//! acknowledging writes before its successor is chosen. The wait runs from the last renewal, so it overlaps with
+//! failure detection.
 
 mod authority;
 mod availability;
@@ -80,57 +81,57 @@ pub use step_down::{Impairment, StepDown, Vitals};
 pub use succession::{Cause, Stage, Step, Succession};
 pub use voter_sets::VoterSets;
 
-/// Between two pings to the same node.
+/// Interval between pings to a peer.
 pub const PING_MS: u64 = 100;
-/// Between two times that the same is said to a node that has not answered.
+/// Interval between retransmissions of an unacknowledged message.
 const AGAIN_MS: u64 = 100;
-/// How long a primary may act after it has sent a ping that a majority of the voters said yes to, by its own clock.
+/// Lease duration on the primary's clock, counted from when it sent the ping that a quorum granted.
 pub const LEASE_MS: u64 = 500;
-/// How long a voter sticks to such a yes, by its own clock: a tenth more for clocks of different rates.
+/// How long a voter honours a grant, on its own clock. The extra 10% allows for clock drift.
 const GRANT_MS: u64 = LEASE_MS + LEASE_MS / 10;
 
-/// A moment, by two clocks: one that only goes forward (also while the machine sleeps), and the one that people read.
+/// The current time: `ms` is monotonic and includes system suspend, `unix_ms` is the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Now {
     pub ms: u64,
     pub unix_ms: u64,
 }
 
-/// What this node knows of the log.
+/// This node's view of the Raft log.
 #[derive(Debug, Clone)]
 pub struct LogView {
     pub topology: Arc<Topology>,
     pub voter_sets: VoterSets,
     pub leader: Option<NodeId>,
-    /// Whether a majority of the voters has confirmed, since this node started with this log, that it is up to date. It stays
-    /// so: that the leader is gone for a moment takes nothing back.
+    /// Whether a quorum has confirmed that this node is up to date since it started with this log. Stays true if the
+    /// leader is lost.
     pub is_current: bool,
-    /// Primaries whose shards the log gives to another by a failover that is not applied here yet: it may be decided.
+    /// Primaries that an unapplied log entry demotes. The entry may already be committed.
     pub may_be_deposed: BTreeSet<NodeId>,
 }
 
-/// What happens.
+/// An input of [`Failover`].
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// Some time has passed: 25 ms are right.
+    /// A timer tick, expected every 25 ms.
     Tick,
-    /// The topology, the voters, the leader or what is known of them is another one.
+    /// The topology, the voters, the leader or another part of the view has changed.
     Changed(LogView),
-    /// A frame of the same cluster and generation has come, with [`crate::frame::Body::Failover`].
+    /// A [`crate::frame::Body::Failover`] frame from the same cluster and generation has arrived.
     Received {
         from: NodeId,
         message: Message,
     },
-    /// There is a link to the node from now on.
+    /// A bus link to the node was established.
     LinkUp {
         node: NodeId,
     },
-    /// There is none any more.
+    /// The last bus link to the node has closed.
     LinkLost {
         node: NodeId,
     },
-    /// The process that this node was has ended: a port is free that it holds as long as it lives. Nothing that it has said
-    /// comes later.
+    /// The node's process has exited: a port that it holds for its lifetime is closed. No more messages from it will
+    /// arrive.
     ProcessEnded {
         node: NodeId,
     },
@@ -138,81 +139,82 @@ pub enum Event {
     ProcessReplaced {
         node: NodeId,
     },
-    /// How this node's data stands; first said when it has recovered what it had, then whenever it is different.
+    /// The state of the local dataset. Sent once the files are loaded, and on every change.
     Own(Own),
-    /// A primary: how far its replicas are. Read after all effects were carried out, with every tick.
+    /// A primary's replication progress. Sampled on every tick, after all earlier effects have been applied.
     Streamed(Stream),
     /// Sent with every tick.
     Observed(Vitals),
     Configure(Settings),
-    /// CLUSTER FAILOVER; [`Effect::Answer`] follows.
+    /// CLUSTER FAILOVER; results in [`Effect::Reply`].
     RequestHandOver {
         client: u64,
     },
-    /// As [`Event::RequestHandOver`]; if the primary is down, or goes down before it has handed over, [`Effect::Force`] follows.
+    /// Like [`Event::RequestHandover`], but results in [`Effect::Force`] if the primary is down or fails before it
+    /// hands over.
     TakeOver {
         client: u64,
     },
-    /// CLUSTER FAILOVER FORCE or TAKEOVER; [`Effect::Force`] or [`Effect::Answer`] follows.
+    /// CLUSTER FAILOVER FORCE or TAKEOVER; results in [`Effect::Force`] or [`Effect::Reply`].
     Forced {
         client: u64,
         is_takeover: bool,
     },
-    /// CLUSTER FAILOVER ABORT; [`Effect::Answer`] follows.
+    /// CLUSTER FAILOVER ABORT; results in [`Effect::Reply`].
     Abort {
         client: u64,
     },
-    /// The node is about to end: somebody else is to lead before, if that can be done within this time;
-    /// [`Effect::Departed`] follows.
+    /// The node is shutting down and should hand over to a replica within the timeout; results in
+    /// [`Effect::ShutdownReady`].
     Depart {
         patience_ms: u64,
     },
-    /// The node does not end after all; no answer follows.
+    /// The shutdown was cancelled. There is no reply.
     Stay,
-    /// What [`Effect::PauseWrites`] asked for: no write is under way any more, and the stream ends here.
+    /// [`Effect::PauseWrites`] has taken effect: no write is running, and the replication stream ends at `position`.
     Paused {
         round: Beat,
         position: Position,
     },
 }
 
-/// What is to be done, in this order.
+/// An output of [`Failover`]; effects are applied in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     Send {
         to: NodeId,
         message: Message,
     },
-    /// What is thought of these nodes is different now.
+    /// The failure verdicts of these nodes have changed.
     Verdicts(Vec<(NodeId, Verdict)>),
-    /// Whether this node may act as a primary is different now, or how long. In force before the effects that follow it.
+    /// This node's authority to serve as primary has changed. Must take effect before later effects.
     Authority(Authority),
-    /// What this node has not acknowledged yet it never will: it may be lost, or not.
+    /// Never acknowledge the writes that are pending now; their outcome is unknown.
     GiveUp,
-    /// What it acknowledges from now on these replicas have, all of them.
+    /// From now on, acknowledge a write only when all of these replicas have it.
     Await(BTreeSet<NodeId>),
     /// These members of the in-sync set lag and do not count toward `min-insync`.
     Lagging(BTreeSet<NodeId>),
-    /// For the log.
+    /// Propose this change to the Raft log.
     Propose(Change),
     /// Propose the removal of this dead member.
     Remove(NodeId),
-    /// Begin no write until this moment of the clock that only goes forward; when those under way are done, say
-    /// [`Event::Paused`].
+    /// Start no writes before the monotonic time `until_ms`, and send [`Event::Paused`] when the running ones have
+    /// finished.
     PauseWrites {
         round: Beat,
         until_ms: u64,
     },
-    /// Writes go on, if this node still takes any.
+    /// Resume writes, if this node is still a primary.
     ResumeWrites,
-    /// A failover has come to this.
+    /// Log the progress of a failover.
     Step(Step),
-    /// The last failover of a shard, as far as this node has heard.
+    /// Record the latest known failover of a shard.
     Succeeded {
         shard: ShardId,
         succession: Succession,
     },
-    /// What came of [`Event::Depart`].
+    /// The result of [`Event::PrepareShutdown`].
     Departed(Departed),
     /// Pass a forced failover on to the machine.
     Force {
@@ -223,44 +225,44 @@ pub enum Effect {
     },
     /// This primary's incomplete data is the best that exists, or an operator has chosen it: mark it as complete.
     AcceptData,
-    /// A client's CLUSTER FAILOVER is done, or not.
+    /// Reply to a client's CLUSTER FAILOVER.
     Answer {
         client: u64,
         outcome: Result<(), Refusal>,
     },
 }
 
-/// See the module.
+/// The failover state machine of one node.
 #[derive(Debug)]
 pub struct Failover {
     myself: NodeId,
     settings: Settings,
     log_view: Option<LogView>,
-    /// None before the node has recovered its data.
+    /// `None` until the node has loaded its data.
     own: Option<Own>,
-    /// This node's last round of pings.
+    /// Sequence number of the last ping round.
     beat: Beat,
-    /// When it went out.
+    /// When the last ping round was sent.
     pinged_at: u64,
     ticked_at: u64,
     detector: Detector,
     grants: Grants,
     fences: Fences,
     decisions: Decisions,
-    /// What they rest on is different.
+    /// Set when an input of the Raft leader's failover decisions has changed.
     are_cases_due: bool,
     migrations: Migrations,
     handovers: HandOvers,
     departure: Option<Departure>,
-    /// Departures that were ever begun.
+    /// Number of shutdown handovers started; identifies offers.
     departures: u64,
     forced: Option<Forced>,
     accession: Option<PendingPromotion>,
-    /// This node is to follow who leads its shard since this epoch.
+    /// The epoch of a new primary that this replica has yet to connect to.
     follows: Option<u64>,
-    /// The last ones that were heard of.
+    /// The latest known failover of each shard.
     successions: BTreeMap<ShardId, Succession>,
-    /// When its own stream flowed last, or when it began to look.
+    /// When the replication link was last up; initially the start time.
     linked_at: u64,
     restart: Restart,
     leadership: Option<Leadership>,
@@ -273,7 +275,7 @@ pub struct Failover {
 }
 
 impl Failover {
-    /// `start` grows with every start of the node.
+    /// Creates the state machine. `incarnation` increases with every restart of the node.
     pub fn new(myself: NodeId, start: u64, settings: Settings, now: Now) -> Failover {
         Failover {
             myself,
@@ -308,27 +310,27 @@ impl Failover {
         }
     }
 
-    /// What this node knows of the others.
+    /// Returns this node's view of its peers.
     pub fn peers(&self) -> BTreeMap<NodeId, Peer> {
         self.detector.peers()
     }
 
-    /// The number of the last round of pings.
+    /// Returns the number of the last ping round.
     pub fn round(&self) -> u64 {
         self.beat.number
     }
 
-    /// Whether it may act as a primary.
+    /// Returns whether, and until when, this node may serve as primary.
     pub fn authority(&self) -> Authority {
         self.authority
     }
 
-    /// How a planned change stands that this node has a part in, in the words of Redis.
+    /// Returns the state of this node's handover, as in Redis's `master_failover_state`.
     pub fn hand_over_state(&self) -> &'static str {
         self.handovers.state()
     }
 
-    /// Takes an event that has happened now; returns what is to be done.
+    /// Handles an event and returns its effects.
     pub fn handle(&mut self, now: Now, event: Event) -> Vec<Effect> {
         match event {
             Event::Tick => self.tick(now),
@@ -389,7 +391,8 @@ impl Failover {
         }
     }
 
-    /// Whoever looks for a successor waits to hear that a replica has all that it will get.
+    /// Pings at once if the replication link went down, because the Raft leader waits for final offsets before it picks
+    /// a replica.
     fn note_own(&mut self, own: Own, now: Now) {
         let before = self.own.replace(own);
         self.are_cases_due = true;
@@ -407,14 +410,14 @@ impl Failover {
         self.watch(now);
     }
 
-    /// Whatever has happened: draws the conclusions.
+    /// Re-evaluates derived state; runs after every event.
     fn look(&mut self, now: Now) {
         let has_changed = self.detector.has_changed();
         self.look_at_refused(now.ms);
         self.look_at_in_sync(now.ms);
         let is_other_leadership = self.look_at_leadership(now.ms);
         self.look_at_authority(now.ms);
-        // Others wait to hear this: whom we suspect, that a lease is wanted or given up.
+        // Peers should learn promptly of new suspicions, and of claimed or released leases.
         if (has_changed && self.is_voter(self.myself)) || is_other_leadership {
             // Suspicions are urgent only for voters, which every round reaches.
             self.ping(
@@ -458,7 +461,6 @@ impl Failover {
         log_view.is_some_and(|log_view| log_view.voter_sets.has(node))
     }
 
-    /// A shard, as the log has it.
     fn shard(&self, id: ShardId) -> Option<&Shard> {
         self.log_view.as_ref()?.topology.shards().get(&id)
     }
@@ -467,7 +469,7 @@ impl Failover {
         self.shard(id).is_some_and(|shard| !shard.slots.is_empty())
     }
 
-    /// The shard that the node leads.
+    /// Returns the node's shard if the node is a primary.
     fn led_by(&self, node: NodeId) -> Option<ShardId> {
         match self.role(node) {
             Some(Role::Primary(shard)) => Some(shard),
@@ -475,7 +477,7 @@ impl Failover {
         }
     }
 
-    /// A round of pings.
+    /// Sends a round of pings.
     fn ping(&mut self, round: Round, now: Now) {
         if self.log_view.is_none() {
             return;

@@ -3,12 +3,12 @@
 use super::ShardSize;
 use crate::topology::AckMode;
 
-/// What a primary of two voters does when it starts and the other is not there.
+/// The behaviour of a primary that starts while the other of two voters is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TwoNodePolicy {
     /// The primary resumes serving if its dataset is complete.
     PrimarySurvives,
-    /// It waits for the other, or for an operator.
+    /// The primary waits for the other voter, or for an operator.
     Consistent,
 }
 
@@ -21,7 +21,7 @@ pub enum Timeout {
     Fixed,
 }
 
-/// What an operator may change.
+/// Runtime configuration of failure detection and failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// `cluster-node-timeout`: silence after which a node is suspected, however slow the network usually is.
@@ -34,12 +34,12 @@ pub struct Settings {
     pub shard_size: ShardSize,
     pub two_node_policy: TwoNodePolicy,
     pub ack_mode: AckMode,
-    /// `min-insync`: with fewer nodes, the primary included, what it was about to acknowledge is not acknowledged any more.
+    /// `min-insync`: with fewer in-sync nodes, counting the primary, pending writes are not acknowledged.
     pub min_insync: usize,
-    /// `isr-timeout`: how long a replica in sync may lag.
+    /// `isr-timeout`: how long an in-sync replica may lag.
     pub isr_timeout_ms: u64,
-    /// `cluster-migration-barrier`: how many working replicas a shard keeps when one of them moves to a primary without. None:
-    /// they do not move (`cluster-allow-replica-migration`). The leader's word counts.
+    /// `cluster-migration-barrier`: how many working replicas a shard must keep when it donates one. `None` disables
+    /// migration (`cluster-allow-replica-migration`). The Raft leader's setting applies.
     pub migration_barrier: Option<u32>,
 }
 

@@ -1,21 +1,23 @@
-//! The story of a failover: each step is told once, by the node that does it, and the last one of a shard is remembered. Who has
-//! taken over says so in its pings, so voters and the members of the shard know it too.
+//! Logs and records failovers.
+//!
+//! Each step is logged once, by the node that performs it. A new primary includes the record of its promotion in its
+//! pings, so the voters and the shard's members learn it too.
 
 use super::{Effect, Failover};
 use crate::id::{NodeId, ShardId};
 use crate::view::Verdict;
 
-/// How long the promotion that follows may be due to what a client has said.
+/// How long after FORCE or TAKEOVER a promotion is attributed to that command.
 const FORCED_MS: u64 = 10_000;
 
-/// Why a shard has another primary.
+/// The cause of a failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Cause {
-    /// The voters found that the last one has failed.
+    /// The voters detected that the primary had failed.
     Automatic,
     /// CLUSTER FAILOVER.
     Planned,
-    /// The last one was about to end.
+    /// The primary was shutting down.
     Shutdown,
     /// CLUSTER FAILOVER FORCE.
     Forced,
@@ -32,7 +34,7 @@ impl Cause {
         Cause::Takeover,
     ];
 
-    /// As INFO says it.
+    /// Returns the name shown in INFO.
     pub fn name(self) -> &'static str {
         match self {
             Cause::Automatic => "automatic",
@@ -44,38 +46,38 @@ impl Cause {
     }
 }
 
-/// A failover that is done.
+/// A completed failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Succession {
-    /// Of the shard since then.
+    /// The shard's epoch after the promotion.
     pub epoch: u64,
     pub cause: Cause,
     pub from: NodeId,
     pub to: NodeId,
-    /// When it was done, by the clock that people read of the one who leads since.
+    /// Unix time of completion, on the new primary's clock.
     pub at_ms: u64,
-    /// Since `from` was heard last, or since somebody wanted it.
+    /// Duration since the last contact with `from`, or since the failover was requested.
     pub took_ms: u64,
 }
 
-/// How far a failover has come.
+/// A stage of a failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// This node does not hear the primary.
+    /// This node suspects the primary.
     Suspected,
-    /// Neither does a majority of the voters.
+    /// A quorum suspects the primary.
     Failed,
-    /// A majority has promised to extend its lease no more.
+    /// A quorum has promised not to extend the primary's lease.
     Fenced,
-    /// The log is asked to make `node` the primary.
+    /// The promotion of `node` has been proposed.
     Proposed,
-    /// It is decided.
+    /// The promotion is committed.
     Promoted,
-    /// The node may act.
+    /// The new primary holds the lease.
     InCharge,
-    /// The node has the stream of the one who leads.
+    /// This node replicates from the new primary.
     Follows,
-    /// No failover, but of the kind: the node is to follow who leads this shard.
+    /// `node` is being moved to this shard as a replica. Not part of a failover.
     Moves,
     /// This primary cannot serve, and asks the node to take over.
     SteppingDown,
@@ -83,19 +85,19 @@ pub enum Stage {
     Waiting,
 }
 
-/// See the module.
+/// A failover step to log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
     pub stage: Stage,
     pub shard: ShardId,
-    /// The one that it is about: of the last primary until another is promoted, of that one since.
+    /// The shard's epoch: the old one before the promotion, the new one after it.
     pub epoch: u64,
-    /// Whom.
+    /// The node that the step concerns.
     pub node: NodeId,
     pub reason: &'static str,
 }
 
-/// This node was promoted, and may not act yet.
+/// This node has been promoted but may not serve yet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PendingPromotion {
     shard: ShardId,
@@ -105,7 +107,7 @@ pub(super) struct PendingPromotion {
     began_at: u64,
 }
 
-/// What clients have said to this node, and when.
+/// The last FORCE or TAKEOVER that this node received.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Forced {
     pub(super) cause: Cause,
@@ -158,7 +160,7 @@ impl Failover {
         }));
     }
 
-    /// What is thought of primaries is different.
+    /// Logs changed verdicts of primaries that own slots.
     pub(super) fn tell_verdicts(&mut self, changed: &[(NodeId, Verdict)]) {
         for &(node, verdict) in changed {
             let Some(shard) = self.led_by(node).filter(|&shard| self.has_slots(shard)) else {
@@ -181,13 +183,13 @@ impl Failover {
         }
     }
 
-    /// The shard of this node, and who leads it.
+    /// Returns this node's shard and that shard's primary.
     pub(super) fn own_seat(&self) -> Option<(ShardId, NodeId)> {
         let shard = self.role(self.myself)?.shard()?;
         Some((shard, self.shard(shard)?.primary))
     }
 
-    /// `before` was [`Failover::own_seat`] until now.
+    /// Detects a change of primary. `before` is the previous result of [`Failover::shard_and_primary`].
     pub(super) fn note_succession(&mut self, before: Option<(ShardId, NodeId)>, now: u64) {
         let after = self.own_seat();
         if before == after {
@@ -218,7 +220,7 @@ impl Failover {
         self.tell(Stage::Promoted, shard, to, cause.name());
     }
 
-    /// Why this node leads, and since when somebody saw that coming.
+    /// Returns the cause and start time of the failover that promoted this node.
     fn cause(&self, from: NodeId, now: u64) -> (Cause, u64) {
         let forced = self.forced.filter(|forced| now < forced.at + FORCED_MS);
         match (self.handovers.proposed(), forced) {
@@ -267,7 +269,7 @@ impl Failover {
         }
     }
 
-    /// Who leads says how that came about.
+    /// Stores a failover record if it is newer than the known one.
     pub(super) fn learn_succession(&mut self, shard: ShardId, succession: Succession) {
         let known = self.successions.get(&shard);
         if known.is_none_or(|known| known.epoch < succession.epoch) {
@@ -276,7 +278,7 @@ impl Failover {
         }
     }
 
-    /// What this node says of the shard that it leads.
+    /// Returns the record of the failover that promoted this node, if any.
     pub(super) fn own_succession(&self, shard: ShardId) -> Option<Succession> {
         let succession = self.successions.get(&shard).copied();
         succession.filter(|succession| succession.to == self.myself)

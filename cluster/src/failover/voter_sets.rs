@@ -1,21 +1,21 @@
-//! Who is asked, and what counts as most of them.
+//! Voter sets and quorum calculations.
 
 use std::collections::BTreeSet;
 
 use crate::id::NodeId;
 
-/// The voters of the log. While a change of them is on its way both sets count: any majority of the one that follows has a
-/// member who knows that it follows.
+/// The Raft voters. During a membership change a quorum needs a majority of both sets; any majority of the new set
+/// includes a member that knows of the change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct VoterSets {
-    /// Who votes on what is proposed now.
+    /// The current voters.
     pub voters: BTreeSet<NodeId>,
-    /// Who will, when all that this node's log holds is committed: the same, unless a change is on its way.
+    /// The voters once this node's entire log is committed. Equal to `voters` unless a change is in progress.
     pub coming: BTreeSet<NodeId>,
 }
 
 impl VoterSets {
-    /// One with no change on its way.
+    /// Creates voter sets with no change in progress.
     pub fn settled(voters: impl IntoIterator<Item = NodeId>) -> VoterSets {
         let voters: BTreeSet<NodeId> = voters.into_iter().collect();
         VoterSets {
@@ -28,22 +28,22 @@ impl VoterSets {
         [&self.voters, &self.coming]
     }
 
-    /// Whether the node votes.
+    /// Returns whether the node is in either set.
     pub fn has(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.coming.contains(&node)
     }
 
-    /// All of both sets.
+    /// Returns the union of both sets.
     pub(super) fn all(&self) -> impl Iterator<Item = NodeId> {
         self.voters.union(&self.coming).copied()
     }
 
-    /// Whether one voter's loss leaves a majority: only then does anybody decide without the primary.
+    /// Returns whether a majority survives the loss of one voter, as is needed to commit without the primary.
     pub(super) fn can_lose_one(&self) -> bool {
         self.sets().iter().any(|set| set.len() >= 3)
     }
 
-    /// Whether those who are for it are a majority.
+    /// Returns whether the predicate holds for a majority of both sets.
     pub(super) fn is_majority(&self, is_for: impl Fn(NodeId) -> bool) -> bool {
         self.sets().iter().all(|set| {
             let count = set.iter().filter(|&&node| is_for(node)).count();
@@ -60,7 +60,7 @@ impl VoterSets {
         voters.min(coming)
     }
 
-    /// The latest moment that a majority has reached.
+    /// Returns the latest timestamp that a majority of both sets has reached.
     pub(super) fn reached(&self, moment: impl Fn(NodeId) -> Option<u64>) -> Option<u64> {
         let of_set = |set: &BTreeSet<NodeId>| {
             let mut moments: Vec<u64> = set.iter().filter_map(|&node| moment(node)).collect();

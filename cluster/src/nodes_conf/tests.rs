@@ -1,4 +1,4 @@
-//! Files that servers have written, and what nobody would write.
+//! Tests parsing of captured and malformed files.
 
 use super::*;
 use crate::id::ClusterId;
@@ -91,7 +91,7 @@ fn the_copy_for_people_is_not_taken_for_a_file_of_others() {
     };
     let copy = write(&view);
     assert_eq!(read(&copy), Ok(Found::Copy));
-    // Redis leaves the mark out when it writes the file anew.
+    // Redis drops the marker when it rewrites the file.
     let theirs = foreign(&copy.replace(" almandine 1", ""));
     assert_eq!(theirs.myself, node(1));
     assert_eq!(read(""), Ok(Found::Nothing));
@@ -141,7 +141,7 @@ fn what_is_wrong_with_a_file_has_a_line() {
     assert_eq!(nobody.to_string(), "no line is marked as that of this node");
 }
 
-/// Some bytes of a file are others, gone, or there twice.
+/// Randomly changes, deletes or duplicates some bytes.
 pub(crate) fn damage(text: &str, dice: &mut Dice) -> String {
     let mut bytes = text.as_bytes().to_vec();
     for _ in 0..=dice.below(4) {

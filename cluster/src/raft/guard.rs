@@ -1,17 +1,16 @@
-//! Messages that the consensus may be given. It trusts its peers and panics on nonsense that is well formed, so nonsense stops
-//! here.
+//! Validates incoming Raft messages. The `raft` crate trusts its peers and panics on well-formed but invalid input.
 
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 /// Far below where sums of indexes could overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
-/// What is wrong with a message.
+/// Why a Raft message was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InvalidMessage {
-    /// Dropped.
+    /// The message is dropped for this reason.
     Malformed(&'static str),
-    /// The leader knows more of this node's log than the node: what was durable is lost. The node must not go on.
+    /// The leader has seen entries acknowledged that this node lacks, so durable state was lost. The node must stop.
     LostLog,
 }
 
@@ -51,7 +50,7 @@ pub(super) fn check(message: &Message, id: u64, last: u64) -> Result<(), Invalid
     let entries = message.get_entries();
     match kind {
         MsgPropose if has_term || entries.is_empty() => refuse("a proposal of nothing"),
-        // Leaders change the members by themselves, one change at a time; nobody passes such a request on.
+        // Only the leader proposes membership changes, one at a time; they are never forwarded.
         MsgPropose if !entries.iter().all(is_plain) => refuse("a change of the members by another"),
         MsgReadIndex if has_term || entries.is_empty() => refuse("a question without a name"),
         MsgReadIndexResp if entries.is_empty() => refuse("an answer without a name"),

@@ -1,4 +1,4 @@
-//! A new line of history: what one node makes of its log when no majority answers any more.
+//! Starts a new generation from one node's log after the quorum is lost, and inspects the unapplied tail of the log.
 
 use std::collections::BTreeSet;
 
@@ -11,24 +11,24 @@ use crate::refusal::Refusal;
 use crate::switches::{Rule, is_off};
 use crate::topology::{Change, RaftId, Role};
 
-/// Why something may have been decided that is not in this log.
+/// Why this log may lack committed entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogGap {
-    /// The node does not vote, or soon not any more.
+    /// The node is not a voter, or a pending entry demotes it.
     NoVoter,
-    /// Others are enough to decide.
+    /// With this many voters, a quorum can form without the node.
     Voters(usize),
 }
 
-/// A log that goes on from another.
+/// The initial log of a new generation.
 pub(crate) struct Line {
     pub(crate) raft_id: RaftId,
     pub(crate) log: Log,
-    /// What became of requests that were not decided before.
+    /// The results of the requests that were still unapplied.
     pub(crate) answers: Vec<Answered>,
 }
 
-/// An entry that nobody has applied yet.
+/// A decoded, unapplied entry.
 enum Tail {
     Nothing,
     Request(Request),
@@ -52,7 +52,7 @@ fn read(entry: &Entry) -> Result<Tail, Refusal> {
 }
 
 impl Engine {
-    /// Those who vote now, and after each change of them that this log holds and is not applied here yet.
+    /// Visits the current voter set, then the set after each unapplied membership change.
     fn each_voter_sets(&self, mut visit: impl FnMut(&BTreeSet<RaftId>)) -> Result<(), Refusal> {
         let log = self.log();
         let mut voters: BTreeSet<RaftId> = log.conf().voters.iter().copied().collect();
@@ -71,15 +71,15 @@ impl Engine {
         Ok(())
     }
 
-    /// Who will vote when all that this log holds is decided.
+    /// Returns the voters as of the end of the log.
     pub(crate) fn coming_voters(&self) -> Vec<RaftId> {
         let mut coming = Vec::new();
-        // What cannot be read stops the node where it is applied; until then the voters are those before it.
+        // An unreadable entry stops the node when it is applied. Until then, use the voters before it.
         let _ = self.each_voter_sets(|voters| coming = voters.iter().copied().collect());
         coming
     }
 
-    /// The failovers in this log that are not applied here yet: who is to lead which shard. Any of them may be decided.
+    /// Returns the shard and candidate of each unapplied promotion. Any of them may be committed.
     pub(crate) fn coming_primaries(&self) -> Vec<(ShardId, NodeId)> {
         let failover = |tail: Tail| {
             let Tail::Request(Request {
@@ -99,15 +99,16 @@ impl Engine {
                 _ => None,
             }
         };
-        // What cannot be read stops the node where it is applied.
+        // An unreadable entry stops the node when it is applied.
         let tail = self.log().tail().iter();
         tail.filter_map(|entry| failover(read(entry).ok()?))
             .collect()
     }
 
-    /// Whether something may have been decided that is not in this log. Two voters decide only together, so each has all of
-    /// it, although perhaps without knowing yet that it is decided; of more voters some do without the rest. The members may
-    /// be others by an entry that is not applied here yet.
+    /// Returns why this log may lack committed entries, or `None` if it has them all.
+    ///
+    /// With at most two voters, each stores every committed entry, even if it does not know yet that it is committed.
+    /// Unapplied membership changes are taken into account.
     pub(crate) fn may_lack(&self) -> Result<Option<LogGap>, Refusal> {
         if is_off(Rule::ForceLosesNothing) {
             return Ok(None);
@@ -124,7 +125,7 @@ impl Engine {
         })
     }
 
-    /// What this log says if all of it is decided, and what becomes of the requests that are not applied here yet.
+    /// Returns the state after applying the entire log, and the results of the unapplied requests.
     fn whole_state(&self) -> Result<(State, Vec<Answered>), Refusal> {
         let mut state = self.log().state().clone();
         let mut answers = Vec::new();
@@ -148,14 +149,16 @@ impl Engine {
         state.map_or(applied, |(state, _)| state.topology.current_epoch)
     }
 
-    /// Whether the node is a replica if all that this log says is decided.
+    /// Returns whether the node is a replica after applying the entire log.
     pub(crate) fn may_follow(&self, node: NodeId) -> bool {
         let state = self.whole_state();
         state.is_ok_and(|(state, _)| matches!(state.topology.role(node), Some(Role::Replica(_))))
     }
 
-    /// A line that begins with all that is in this log: its whole tail counts as decided, because a leader that is gone may
-    /// have told a client so. From there on `node`, this one with its last `join`, decides alone; and it leads its shard.
+    /// Starts a generation in which `node` (this node, with its latest `join`) is the only voter and the primary of its
+    /// shard.
+    ///
+    /// The entire log is treated as committed, because the lost leader may have acknowledged any of it.
     pub(crate) fn new_line(
         &self,
         node: NodeId,
@@ -169,7 +172,7 @@ impl Engine {
         };
         state.begin_line(node, join, is_takeover)?;
         let raft_id = state.topology.member(node).ok_or(Refusal::Removed)?.raft_id;
-        // A node that has been taken in and has got nothing yet shows what it knew before, and goes on from that.
+        // A newly admitted node has an empty log, and continues from its previous state.
         let index = log.last().max(1);
         let term = log.term_of(log.last()).unwrap_or(0).max(1);
         let hard = HardState {

@@ -1,5 +1,4 @@
-//! The log in memory, as the consensus reads it. It holds what is on disk or on its way there; nothing reads the disk again
-//! before the next start.
+//! The in-memory Raft log. It mirrors what is persisted or being persisted; the disk is read only at startup.
 
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -7,23 +6,23 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use super::state::State;
 use crate::switches::{Rule, is_off};
 
-/// See the module.
+/// Raft storage: the hard state, the entries and the applied state.
 #[derive(Debug)]
 pub(crate) struct Log {
     pub(super) hard: HardState,
-    /// Index and term of what stands before the first entry.
+    /// Index and term of the last compacted entry.
     floor: (u64, u64),
     entries: Vec<Entry>,
-    /// What the entries hold.
+    /// Total size of the entries.
     bytes: usize,
-    /// Everything below is of one and the same index.
+    /// The index that `conf` and `state` correspond to.
     applied: u64,
     conf: ConfState,
     state: State,
 }
 
 impl Log {
-    /// A log that goes on after `floor`, with what is known at `applied`.
+    /// Creates a log whose entries follow `floor`, with `conf` and `state` as of index `applied`.
     pub(crate) fn new(
         hard: HardState,
         floor: (u64, u64),
@@ -79,13 +78,13 @@ impl Log {
         self.entries.len()
     }
 
-    /// What is not applied yet.
+    /// Returns the unapplied entries.
     pub(super) fn tail(&self) -> &[Entry] {
         let start = self.position(self.applied + 1).unwrap_or(0);
         self.entries.get(start..).unwrap_or_default()
     }
 
-    /// Entries from their first index on are these from now on.
+    /// Appends entries, replacing any from their first index on.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let keep = self.position(first.index).unwrap_or(0);
@@ -96,7 +95,7 @@ impl Log {
         self.entries.extend_from_slice(entries);
     }
 
-    /// Nothing before the snapshot is known any more.
+    /// Replaces the log with a snapshot.
     pub(super) fn restore(&mut self, snapshot: &Snapshot, state: State) {
         let metadata = snapshot.get_metadata();
         self.floor = (metadata.index, metadata.term);
@@ -120,7 +119,8 @@ impl Log {
         self.bytes
     }
 
-    /// Forgets applied entries, but not the last ones: at most so many, of so many bytes. Returns the indexes that are gone.
+    /// Drops applied entries, keeping at most the last `keep` entries and `keep_bytes` bytes. Returns the removed
+    /// indexes.
     pub(super) fn compact(&mut self, keep: u64, keep_bytes: usize) -> std::ops::Range<u64> {
         let first = self.floor.0 + 1;
         let mut floor = match is_off(Rule::CompactionKeepsTheRest) {
@@ -161,7 +161,7 @@ impl Log {
     }
 }
 
-/// Bytes of an entry, with what surrounds it.
+/// Returns the memory size of an entry, including overhead.
 fn weight(entry: &Entry) -> usize {
     entry.data.len() + entry.context.len() + size_of::<Entry>()
 }
@@ -201,7 +201,7 @@ impl Storage for Log {
         Ok(self.last())
     }
 
-    /// Made of what is applied now: the receiver must be in it.
+    /// Builds a snapshot of the applied state, in which the receiver must be a member.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let mut members = self.conf.voters.iter().chain(&self.conf.learners);
         let term = self.term_of(self.applied);

@@ -1,14 +1,14 @@
-//! The consensus: one `RawNode` of the `raft` crate with its log, driven step by step.
+//! Drives a `RawNode` of the `raft` crate and its log.
 //!
 //! ```text
-//!   tick, step, propose ──▶ RawNode ──▶ Turn 1. what to persist      (store it, then call `finish`)
-//!                                            2. what to send after it
-//!                                            3. what is committed, applied to the state
+//!   tick, step, propose ──▶ RawNode ──▶ ReadyBatch 1. changes to persist (store them, then call `finish`)
+//!                                                  2. messages to send afterwards
+//!                                                  3. committed entries to apply
 //! ```
 //!
-//! Invariant: nothing is sent before what it depends on is durable, and nothing goes into the node between a turn and its
-//! `finish`. What a leader adds to the log depends on nothing: whoever has it has it by himself, and the leader counts its own
-//! copy when that is durable.
+//! Invariant: no message is sent before the state that it depends on is durable, and the node gets no input between
+//! `ready` and `finish`. A leader may send new entries before it persists them, because it counts its own copy only
+//! once that is durable.
 
 mod guard;
 mod line;
@@ -34,7 +34,7 @@ use self::state::{Membership, Request, State, decode, encode};
 use crate::switches::log_max;
 use crate::topology::RaftId;
 
-/// Entries and bytes beyond which the log is shortened; a quarter of it stays for those who lag behind.
+/// Compaction thresholds, in entries and bytes. A quarter is kept for lagging followers.
 const COMPACT_ABOVE: usize = 1024;
 const COMPACT_ABOVE_BYTES: usize = 1 << 20;
 const KEEP_BYTES: usize = 256 << 10;
@@ -43,7 +43,7 @@ const UNCOMMITTED_MAX: u64 = 1 << 20;
 /// In a large cluster, learners that have the whole log get one heartbeat in this many ticks (500 ms).
 const LEARNER_HEARTBEAT_TICKS: u64 = 20;
 
-/// See the module.
+/// A Raft node with its in-memory log and applied state.
 pub(crate) struct Engine {
     node: RawNode<Log>,
     id: RaftId,
@@ -52,12 +52,12 @@ pub(crate) struct Engine {
     ticks: u64,
 }
 
-/// What a step has led to; [`Engine::finish`] ends it.
+/// One Raft `Ready`, to be completed by [`Engine::finish`].
 pub(crate) struct Turn {
     ready: Ready,
-    /// Of a leader, to be sent at once: others write its entries down while it does so itself.
+    /// Leader messages to send at once, so that followers persist entries in parallel with the leader.
     pub(crate) early: Vec<Message>,
-    /// To be durable before the rest happens.
+    /// Changes that must be durable before [`Engine::finish`].
     pub(crate) stored: Stored,
     messages: Vec<Message>,
 }
@@ -65,27 +65,27 @@ pub(crate) struct Turn {
 /// The part of the log that has changed.
 #[derive(Debug, Default)]
 pub(crate) struct Stored {
-    /// The log begins anew with what is applied: all entries are gone, and so is what stood before.
+    /// Whether a snapshot has replaced the state and all entries.
     pub(crate) is_restored: bool,
     pub(crate) hard: Option<HardState>,
-    /// The term or the vote is another one.
+    /// Whether the term or the vote has changed.
     pub(crate) is_new_term: bool,
-    /// From the first of these on the log has no others.
+    /// New entries, which replace the log from their first index on.
     pub(crate) entries: Vec<Entry>,
 }
 
-/// What was done.
+/// The output of [`Engine::finish`].
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) messages: Vec<Message>,
     pub(crate) answers: Vec<Answered>,
-    /// What [`Engine::ask_index`] asked, and how far the log was decided then.
+    /// Results of [`Engine::read_index`]: the request context and the commit index.
     pub(crate) indexes: Vec<(Vec<u8>, u64)>,
-    /// The state is another one.
+    /// Whether the applied state has changed.
     pub(crate) has_changed: bool,
-    /// Others take part in the log than before.
+    /// Whether the Raft membership has changed.
     pub(crate) has_new_members: bool,
-    /// An entry that this version does not understand: others have applied it, and go on without this node.
+    /// Whether a committed entry is unreadable by this release, so that this node cannot continue.
     pub(crate) is_stuck: bool,
 }
 
@@ -94,7 +94,7 @@ impl Stored {
         !self.is_restored && self.hard.is_none() && self.entries.is_empty()
     }
 
-    /// Whether the log has new entries about who takes part.
+    /// Returns whether the new entries include a membership change.
     pub(crate) fn changes_members(&self) -> bool {
         let is_plain = |entry: &Entry| entry.get_entry_type() == EntryType::EntryNormal;
         !self.entries.iter().all(is_plain)
@@ -112,7 +112,7 @@ impl std::fmt::Debug for Engine {
 }
 
 impl Engine {
-    /// Goes on with a log. The error says what is wrong with it.
+    /// Starts a Raft node from a log. Fails if the log is invalid.
     pub(crate) fn new(id: RaftId, log: Log) -> Result<Engine, String> {
         let config = Config {
             id,
@@ -138,7 +138,8 @@ impl Engine {
         })
     }
 
-    /// The log of a cluster of one at its very first index. A joiner needs a snapshot of it, and learns the members from that.
+    /// Returns the initial log of a single-node cluster. It starts compacted at index 1, so a joining node gets a
+    /// snapshot with the membership.
     pub(crate) fn first_log(id: RaftId, state: State) -> Log {
         let hard = HardState {
             term: 1,
@@ -152,7 +153,7 @@ impl Engine {
         Log::new(hard, (1, 1), Vec::new(), 1, conf, state)
     }
 
-    /// The log of one who has been taken in and knows nothing yet; `state` is what it shows until it does.
+    /// Returns the empty log of a newly admitted node, which reports `state` until it receives a snapshot.
     pub(crate) fn empty_log(state: State) -> Log {
         let (hard, conf) = (HardState::default(), ConfState::default());
         Log::new(hard, (0, 0), Vec::new(), 0, conf, state)
@@ -178,7 +179,7 @@ impl Engine {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// Whom this node takes for the leader; 0 = nobody.
+    /// Returns the known Raft leader, or 0 if there is none.
     pub(crate) fn leader(&self) -> RaftId {
         self.node.raft.leader_id
     }
@@ -187,26 +188,25 @@ impl Engine {
         self.log().conf().voters.contains(&self.id)
     }
 
-    /// Whether nobody else votes.
     pub(crate) fn is_sole_voter(&self) -> bool {
         self.log().conf().voters == [self.id]
     }
 
-    /// Whether this node decides without anybody, and has applied all that it has decided.
+    /// Returns whether this node is the leader and only voter, and has applied an entry of its current term.
     pub(crate) fn decides_alone(&self) -> bool {
         let raft = &self.node.raft;
         self.is_leader() && self.is_sole_voter() && raft.apply_to_current_term()
     }
 
-    /// Asks a majority how far the log is decided. The answer, if one comes, is in [`Progress::indexes`].
+    /// Sends a ReadIndex request. The result, if any, appears in [`Progress::read_indexes`].
     pub(crate) fn ask_index(&mut self, question: Vec<u8>) {
         self.node.read_index(question);
     }
 
-    /// Leads at once, if nobody else votes and everything committed is applied.
+    /// Becomes leader at once if this node is the only voter and has applied all committed entries.
     pub(crate) fn lead_if_alone(&mut self) {
         if self.is_sole_voter() && self.node.raft.state == StateRole::Follower {
-            // It is refused only where it must wait, and then it is tried again at the next tick.
+            // A failure is temporary; the next tick retries.
             let _ = self.node.campaign();
         }
     }
@@ -233,8 +233,8 @@ impl Engine {
             && !self.beaten.insert(message.to)
     }
 
-    /// The process of a member is known to have ended. If it led, all voters act as if they had not heard it for long: the first
-    /// in turn stands at once, without asking whether others miss the leader too, the others each in their turn.
+    /// Handles the known exit of a member's process. If it was the leader, skips the election timeout: the first-ranked
+    /// voter campaigns at once, without pre-vote, and the rest follow by rank.
     pub(crate) fn has_ended(&mut self, id: RaftId) {
         let (raft, conf) = (&self.node.raft, self.node.store().conf());
         let is_leader = id != raft::INVALID_ID && raft.leader_id == id;
@@ -244,7 +244,7 @@ impl Engine {
         let timeout = rank::timeout(&conf.voters, self.id, id, raft.term);
         self.node.raft.election_elapsed = rank::MIN_TICKS - 1;
         if timeout == rank::MIN_TICKS {
-            // What a leader says that wants another to lead.
+            // Simulate a leadership transfer from the dead leader.
             let mut order = Message {
                 from: id,
                 to: self.id,
@@ -252,12 +252,12 @@ impl Engine {
                 ..Message::default()
             };
             order.set_msg_type(MessageType::MsgTimeoutNow);
-            // It is refused only where it must wait, and then it stands at the next tick.
+            // If this fails, the node campaigns on the next tick.
             let _ = self.node.step(order);
         }
     }
 
-    /// Who says a message, by its own word.
+    /// Returns the sender that an encoded message claims.
     pub(crate) fn sender(bytes: &[u8]) -> Option<RaftId> {
         let message = Message::parse_from_bytes(bytes).ok()?;
         Some(message.from)
@@ -269,7 +269,7 @@ impl Engine {
             .expect("memory does not refuse bytes")
     }
 
-    /// A message of another member.
+    /// Validates and processes a peer's Raft message.
     pub(crate) fn step(&mut self, bytes: &[u8]) -> Result<(), InvalidMessage> {
         let message = Message::parse_from_bytes(bytes);
         let message = message.map_err(|_| InvalidMessage::Malformed("no message"))?;
@@ -278,7 +278,7 @@ impl Engine {
         if is_snapshot && State::from_bytes(message.get_snapshot().get_data()).is_err() {
             return Err(InvalidMessage::Malformed("a snapshot of something else"));
         }
-        // What it refuses now is said again by whoever means it.
+        // Raft tolerates dropped messages; the sender retries.
         let _ = self.node.step(message);
         Ok(())
     }
@@ -287,13 +287,13 @@ impl Engine {
         self.node.report_unreachable(id);
     }
 
-    /// Puts a request into the log; false = not now.
+    /// Proposes a request. Returns false if this node cannot propose now.
     pub(crate) fn propose(&mut self, request: &Request) -> bool {
         self.is_leader() && self.node.propose(Vec::new(), encode(request)).is_ok()
     }
 
-    /// Whether the leader may change who takes part: one change at a time, and none before it knows of those that others have
-    /// made.
+    /// Returns whether this node may propose a membership change: one at a time, and only after it has applied those of
+    /// earlier leaders.
     pub(crate) fn may_change_members(&self) -> bool {
         let raft = &self.node.raft;
         self.is_leader()
@@ -302,7 +302,7 @@ impl Engine {
             && raft.lead_transferee.is_none()
     }
 
-    /// Puts a change of the members into the log. [`Engine::may_change_members`] has been asked.
+    /// Proposes a membership change. The caller must check [`Engine::may_change_members`] first.
     pub(crate) fn propose_membership(&mut self, id: RaftId, membership: &Membership) -> bool {
         let kind = match membership {
             Membership::Admit(_) | Membership::Demote(_) => ConfChangeType::AddLearnerNode,
@@ -320,24 +320,24 @@ impl Engine {
         self.node.propose_conf_change(Vec::new(), change).is_ok()
     }
 
-    /// Leads no more and asks for nothing: the log has been outdone by another.
+    /// Becomes a follower without a leader, because a newer generation supersedes this log.
     pub(crate) fn stand_back(&mut self) {
         let term = self.term();
         self.node.raft.become_follower(term, raft::INVALID_ID);
     }
 
-    /// Lets `id` lead.
+    /// Transfers Raft leadership to `id`.
     pub(crate) fn transfer(&mut self, id: RaftId) {
         self.node.transfer_leader(id);
     }
 
-    /// How far a member is, as the leader knows: the last index it has, and whether it was heard of lately.
+    /// Returns a member's match index and whether it was recently active, as the leader sees it.
     pub(crate) fn progress_of(&self, id: RaftId) -> Option<(u64, bool)> {
         let progress = self.node.raft.prs().get(id)?;
         Some((progress.matched, progress.recent_active))
     }
 
-    /// What there is to do.
+    /// Returns the next batch of work, if any.
     pub(crate) fn turn(&mut self) -> Option<Turn> {
         if !self.node.has_ready() {
             return None;
@@ -356,7 +356,7 @@ impl Engine {
         if ready.snapshot().get_metadata().index > 0 {
             match State::from_bytes(ready.snapshot().get_data()) {
                 Ok(state) => log.restore(ready.snapshot(), state),
-                // `step` has looked into it before.
+                // `step` has already validated the snapshot.
                 Err(unreadable) => debug_assert!(false, "{unreadable:?}"),
             }
             stored.is_restored = true;
@@ -366,7 +366,7 @@ impl Engine {
         if let Some(hard) = ready.hs() {
             log.hard = hard.clone();
         }
-        // The commit index moves with whatever else is written.
+        // The commit index is only persisted along with other changes.
         if ready.must_sync() || !stored.is_empty() {
             stored.hard = Some(log.hard.clone());
         }
@@ -378,7 +378,7 @@ impl Engine {
         })
     }
 
-    /// What was to be stored is durable: everything else follows.
+    /// Completes a batch whose changes are durable, and applies the committed entries.
     pub(crate) fn finish(&mut self, turn: Turn) -> Progress {
         let Turn {
             mut ready,
@@ -407,7 +407,7 @@ impl Engine {
         self.node.advance_apply();
         for message in &progress.messages {
             if message.get_msg_type() == MessageType::MsgSnapshot {
-                // A lost one is noticed at the next heartbeat, but only if this one counts as sent.
+                // The next heartbeat detects a lost snapshot, but only if it has been reported as sent.
                 self.node
                     .report_snapshot(message.to, SnapshotStatus::Finish);
             }
@@ -444,13 +444,13 @@ impl Engine {
         progress.answers.extend(answer);
         progress.has_changed = true;
         progress.has_new_members |= holds;
-        // A change that does not hold counts for nobody: all nodes come to the same judgement.
+        // Validation is deterministic, so all nodes skip the same invalid changes.
         if holds && let Ok(conf) = self.node.apply_conf_change(&change) {
             self.node.mut_store().set_conf(conf);
         }
     }
 
-    /// Shortens the log if it has grown long; the indexes of the entries that are gone.
+    /// Compacts the log if it is too long. Returns the removed indexes.
     pub(crate) fn compact(&mut self) -> Option<std::ops::Range<u64>> {
         let log = self.node.mut_store();
         let most = log_max(COMPACT_ABOVE);
@@ -460,20 +460,22 @@ impl Engine {
             return None;
         }
         let gone = log.compact(keep as u64, KEEP_BYTES);
-        // What is not applied yet stays, however long it is.
+        // Unapplied entries are never removed.
         (!gone.is_empty()).then_some(gone)
     }
 }
 
-/// What a leader says: what may be sent at once, and the rest. The term in which it leads must be durable, which that of a node
-/// without other voters is not at first. The consensus hears of a snapshot that it has been sent when the turn ends.
+/// Splits a leader's messages into those that may be sent at once and the rest.
+///
+/// All must wait if the term is not durable yet, as when a sole voter elects itself. Snapshots wait because
+/// [`Engine::finish`] reports them as sent.
 fn sort_messages(ready: &mut Ready, is_new_term: bool) -> (Vec<Message>, Vec<Message>) {
     let is_early =
         |message: &Message| !is_new_term && message.get_msg_type() != MessageType::MsgSnapshot;
     ready.take_messages().into_iter().partition(is_early)
 }
 
-/// A change of the members, as the log has it; none = this version does not understand it.
+/// Decodes a membership entry. Returns `None` if this release cannot read it.
 fn read_membership(data: &[u8]) -> Option<(ConfChangeV2, ConfChangeSingle, Membership)> {
     let change = ConfChangeV2::parse_from_bytes(data).ok()?;
     let membership = decode(change.get_context()).ok()?;

@@ -1,18 +1,19 @@
-//! Who stands for election first. Random timeouts collide now and then, and each collision costs a round; here every voter
-//! has its own, three ticks apart, so that the first candidate has been heard of before the second stands.
+//! Staggered election timeouts.
+//!
+//! Random timeouts sometimes collide, and each split vote costs a round. Here the voters' timeouts are three ticks
+//! apart, so the first candidate's request arrives before the second one campaigns.
 
 use crate::topology::RaftId;
 
-/// Ticks of 25 ms: of silence before a leader counts as gone, between its signs of life, and the least and most that a voter
-/// waits (the most is never reached).
+/// Election timeout, heartbeat interval and the range of staggered timeouts (upper bound exclusive), in ticks of 25 ms.
 pub(super) const ELECTION_TICKS: usize = 10;
 pub(super) const HEARTBEAT_TICKS: usize = 4;
 pub(super) const MIN_TICKS: usize = ELECTION_TICKS + 1;
 pub(super) const MAX_TICKS: usize = 30;
 const STEP: usize = 3;
 
-/// How many ticks of silence the member `id` waits for. The order turns with every term, or one voter that cannot win would
-/// stand first for ever.
+/// Returns the election timeout of `id` in ticks. The order rotates with the term, so that a voter that cannot win is
+/// not always first.
 pub(super) fn timeout(voters: &[RaftId], id: RaftId, leader: RaftId, term: u64) -> usize {
     let mut voters: Vec<RaftId> = voters.to_vec();
     voters.retain(|&voter| voter != leader);

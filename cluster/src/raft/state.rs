@@ -1,4 +1,4 @@
-//! What the log builds: the topology, and who has been answered.
+//! The replicated state: the topology and the tables that deduplicate requests.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +10,25 @@ use crate::slot::SlotSet;
 use crate::switches::{Rule, is_off};
 use crate::topology::{Admission, Applied, Change, ForgetAction, RaftId, Role, Topology};
 
-/// The place of a request among all of its node: the start of the node, and a number that grows.
+/// Orders the requests of one node, across restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Stamp {
     pub start: u64,
     pub number: u64,
 }
 
-/// What a node asks of the cluster.
+/// An operation proposed to the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
     Change(Change),
     /// CLUSTER FORGET.
     Forget(NodeId),
-    /// CLUSTER RESET: the one who asks goes, and gives its slots up.
+    /// CLUSTER RESET: the proposer gives up its slots and leaves.
     Leave,
 }
 
-/// An order with its origin. Nodes ask for one thing at a time, so an order that is not newer than the last one of its node
-/// is a copy of one that was carried out.
+/// A proposal with its origin. A node has one request in flight at a time, so a request that is not newer than its last
+/// applied one is a duplicate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     pub origin: NodeId,
@@ -36,33 +36,33 @@ pub struct Request {
     pub order: Order,
 }
 
-/// A node that wants to be taken in.
+/// A node's request for admission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
     pub admission: Admission,
-    /// Of its own, unless it becomes a replica.
+    /// The node's shard, unless it becomes a replica.
     pub shard: ShardId,
-    /// What it had as a cluster of one.
+    /// The slots that it owned as a single-node cluster.
     pub slots: SlotSet,
     pub epoch: u64,
 }
 
-/// What changes who takes part in the log.
+/// A Raft membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Membership {
-    /// As a learner.
+    /// Adds a node as a learner.
     Admit(JoinRequest),
-    /// A learner has caught up, and votes.
+    /// Makes a learner that has caught up a voter.
     Promote(RaftId),
-    /// A voter listens only: an even number of them is of no use.
+    /// Makes a voter a learner, for example to keep the number of voters odd.
     Demote(RaftId),
-    /// The node has come back without its log: its old name goes first.
+    /// Removes the old Raft ID of a node that has lost its log, before it is admitted again.
     Supersede(RaftId),
-    /// See [`Order::Forget`] and [`Order::Leave`].
+    /// Removes a member; see [`Proposal::Forget`] and [`Proposal::Leave`].
     Dismiss(Request),
 }
 
-/// A request was carried out, or not.
+/// The result of applying a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Answered {
     pub(crate) origin: NodeId,
@@ -70,20 +70,20 @@ pub(crate) struct Answered {
     pub(crate) outcome: Result<Applied, Refusal>,
 }
 
-/// See the module.
+/// The state that results from applying the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) topology: Topology,
     /// The last request of each node.
     last: BTreeMap<NodeId, Stamp>,
-    /// The last join of each node, of those who have left too: a copy of their request must not bring them back.
+    /// The last join of each node, including removed ones, so that a duplicate request cannot readmit them.
     joins: BTreeMap<NodeId, u64>,
 }
 
-/// Nodes whose joins are remembered; more than any cluster loses while a copy is on its way.
+/// Limit on `joins`; more nodes than a cluster removes while a duplicate request is in flight.
 const JOINS_MAX: usize = 4096;
 
-/// Bytes that are none of ours.
+/// A MessagePack decoding error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Unreadable(pub(crate) String);
 
@@ -104,7 +104,7 @@ impl State {
         decode(bytes)
     }
 
-    /// Carries out a request whose entry is committed; none = it was before.
+    /// Applies a committed request. Returns `None` if it is a duplicate or comes from a non-member.
     pub(super) fn carry_out(&mut self, request: &Request) -> Option<Answered> {
         if !self.is_new(request) {
             return None;
@@ -119,7 +119,7 @@ impl State {
             Order::Leave => {
                 let node = request.origin;
                 let flush = Change::FlushSlots { node };
-                // A replica owns none.
+                // This fails for a replica, which owns no slots.
                 let _ = self.topology.apply(&flush);
                 self.dismiss(node)
             }
@@ -135,12 +135,12 @@ impl State {
         let join = self.topology.member(node).map(|member| member.join);
         self.topology.dismiss(node)?;
         self.last.remove(&node);
-        // A copy of the request by which it came must not bring it back.
+        // A duplicate of its join request must not readmit the node.
         self.joins.extend(join.map(|join| (node, join)));
         Ok(Applied::Done)
     }
 
-    /// Whether a request of this node was carried out or refused, or a later one.
+    /// Returns whether this request, or a later one from the same node, has been applied or refused.
     pub(crate) fn has_dealt_with(&self, origin: NodeId, stamp: Stamp) -> bool {
         let last = self.last.get(&origin);
         last.is_some_and(|&last| stamp <= last) && !is_off(Rule::RequestsCountOnce)
@@ -150,7 +150,7 @@ impl State {
         if self.has_dealt_with(request.origin, request.stamp) {
             return false;
         }
-        // Whoever is no member has nothing to say any more, and must not be remembered for ever.
+        // Ignore non-members, whose entries in `last` would never be removed.
         if self.topology.member(request.origin).is_none() {
             return false;
         }
@@ -158,13 +158,13 @@ impl State {
         true
     }
 
-    /// Whether the node was taken in by this request or a later one.
+    /// Returns whether the node was admitted by this request or a later one.
     pub(crate) fn has_joined(&self, node: NodeId, join: u64) -> bool {
         self.joins.get(&node).is_some_and(|&last| join <= last)
     }
 
-    /// What becomes of a change of the members, and whether it holds: all nodes come to the same judgement. `id` = the name
-    /// that it is about.
+    /// Applies a membership change to Raft ID `id`. Returns whether it is valid, which is the same on all nodes, and
+    /// the result of its request, if any.
     pub(super) fn change_members(
         &mut self,
         id: RaftId,
@@ -192,9 +192,8 @@ impl State {
         }
     }
 
-    /// Only `node` takes part in a new line of history, and it leads its shard; where it has asked to be taken in until now, by
-    /// its requests up to `join`, it does not want to be any more. The others are members still, and may be taken in by the
-    /// request that they have made last.
+    /// Starts a generation with `node` as the only Raft member and as the primary of its shard, and voids its join
+    /// requests up to `join`. The other nodes stay in the topology and may be readmitted with their latest request.
     pub(super) fn begin_line(
         &mut self,
         node: NodeId,
@@ -213,7 +212,7 @@ impl State {
         Ok(())
     }
 
-    /// Takes a node in; the id that it gets.
+    /// Admits a node and returns its Raft ID.
     fn admit(&mut self, applicant: &JoinRequest) -> RaftId {
         let node = applicant.admission.node;
         if self.joins.len() >= JOINS_MAX {
@@ -232,7 +231,7 @@ impl State {
                 slots: applicant.slots.clone(),
                 epoch: applicant.epoch,
             };
-            // A witness brings nothing.
+            // This fails for a witness, which has no slots.
             let _ = self.topology.apply(&bring);
             self.topology.assemble();
         }
@@ -240,7 +239,7 @@ impl State {
     }
 }
 
-/// MessagePack.
+/// Encodes a value as MessagePack.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     rmp_serde::to_vec(value)
         .expect("our types have a MessagePack form, and memory does not refuse bytes")

@@ -21,7 +21,7 @@ fn founder(engine_id: u8) -> State {
     State::new(Topology::alone(cluster, shard, admission))
 }
 
-/// Turns until there is nothing to do; everything is durable at once.
+/// Processes batches until idle, treating every write as durable at once.
 fn drain(engine: &mut Engine) -> Progress {
     let mut all = Progress::default();
     while let Some(turn) = engine.turn() {
@@ -91,7 +91,7 @@ fn a_log_of_large_entries_is_shortened_too() {
     drain(&mut engine);
     let node = NodeId::new([1; 20]);
     let mut highest = 0;
-    // Every other slot: nothing takes more room.
+    // Alternating slots have the largest encoding.
     let slots: SlotSet = (0..16384u16)
         .step_by(2)
         .filter_map(|slot| slot.try_into().ok())

@@ -1,4 +1,4 @@
-//! What the entries of the log say.
+//! Topology changes, as stored in Raft log entries.
 
 use std::fmt;
 
@@ -10,15 +10,16 @@ use crate::refusal::Refusal;
 use crate::slot::{Slot, SlotSet};
 use crate::switches::{Rule, is_off};
 
-/// One entry. It is checked when it is applied, against the topology at its place in the log: what its proposer knew may be
-/// out of date. The same change twice is harmless.
+/// A change to the topology. It is validated when it is applied, because the proposer's view may be stale. Applying the
+/// same change twice is harmless.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// CLUSTER ADDSLOTS: slots that nobody owns.
+    /// CLUSTER ADDSLOTS: assigns unowned slots.
     AddSlots { node: NodeId, slots: SlotSet },
-    /// CLUSTER DELSLOTS: nobody owns them any more. Any node may say so: tools take the slots of a dead primary this way.
+    /// CLUSTER DELSLOTS: unassigns slots. Any node may propose it, which is how tools reclaim the slots of a dead
+    /// primary.
     DelSlots { slots: SlotSet },
-    /// CLUSTER FLUSHSLOTS: all that the node owns.
+    /// CLUSTER FLUSHSLOTS: unassigns all of the node's slots.
     FlushSlots { node: NodeId },
     /// CLUSTER SETSLOT MIGRATING.
     MarkMigrating {
@@ -34,7 +35,7 @@ pub enum Change {
     },
     /// CLUSTER SETSLOT STABLE.
     CloseSlot { node: NodeId, slot: Slot },
-    /// CLUSTER SETSLOT NODE, said to the node `by`.
+    /// CLUSTER SETSLOT NODE, run on the node `by`.
     GiveSlots {
         by: NodeId,
         slots: SlotSet,
@@ -47,29 +48,29 @@ pub enum Change {
     SetConfigEpoch { node: NodeId, epoch: u64 },
     /// CLUSTER BUMPEPOCH.
     BumpEpoch { node: NodeId },
-    /// What a node had when it was a cluster of one: it keeps those slots that are free here, and its epoch if that is.
+    /// Carries over a joining node's slots and epoch, as far as they are not taken in this cluster.
     Bring {
         node: NodeId,
         slots: SlotSet,
         epoch: u64,
     },
-    /// A failover: `candidate` leads the shard from here on. Decided for the shard as it was at `expected_epoch`.
+    /// Makes `candidate` the shard's primary, if the shard is still at `expected_epoch`.
     Promote {
         shard: ShardId,
         expected_epoch: u64,
         candidate: NodeId,
     },
-    /// CLUSTER FAILOVER TAKEOVER: the same, whatever the candidate lacks.
+    /// CLUSTER FAILOVER TAKEOVER: like `Promote`, but ignores the in-sync set.
     TakeOver {
         shard: ShardId,
         expected_epoch: u64,
         candidate: NodeId,
     },
-    /// The primary says when it acknowledges, and who has all that it has acknowledged.
+    /// Sets the shard's acknowledgement mode and in-sync set.
     SetInSync(InSync),
-    /// The node is reached elsewhere.
+    /// Updates a node's address.
     Move { node: NodeId, address: Address },
-    /// REPLICAOF, said to the primary of a replication group: it copies a server outside, or nobody any more.
+    /// REPLICAOF on the primary of a replication group: starts or stops replication from an external server.
     FollowOutside {
         node: NodeId,
         outside: Option<ExternalPrimary>,
@@ -99,18 +100,18 @@ impl Change {
     }
 }
 
-/// What a change that was made answers to its client.
+/// The reply to a successful change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Applied {
     Done,
     /// The shard's epoch is new.
     Bumped(u64),
-    /// It was the highest already.
+    /// The shard's epoch was already the highest.
     Still(u64),
 }
 
 impl fmt::Display for Applied {
-    /// As the status reply says it.
+    /// Formats the status reply.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Applied::Done => f.write_str("OK"),
@@ -121,13 +122,13 @@ impl fmt::Display for Applied {
 }
 
 impl Topology {
-    /// Whether the change would leave everything as it is.
+    /// Returns whether the change would succeed without changing anything.
     pub(crate) fn has(&self, change: &Change) -> bool {
         let mut after = self.clone();
         after.apply(change) == Ok(Applied::Done) && after == *self
     }
 
-    /// Makes the change, or none at all.
+    /// Applies a change atomically.
     pub fn apply(&mut self, change: &Change) -> Result<Applied, Refusal> {
         match change {
             Change::AddSlots { node, slots } => self.add_slots(*node, slots),
@@ -164,7 +165,7 @@ impl Topology {
         Ok(Applied::Done)
     }
 
-    /// The shard that `node` leads, for what `command` may only do with one.
+    /// Returns the shard whose primary is `node`, or the error for the primary-only `command`.
     pub(super) fn led(&self, node: NodeId, command: &'static str) -> Result<ShardId, Refusal> {
         match self.role(node) {
             Some(Role::Primary(shard)) => Ok(shard),
@@ -210,7 +211,7 @@ impl Topology {
         Ok(())
     }
 
-    /// All members of a shard without slots become replicas in another: nobody follows a replica.
+    /// Moves all members of a shard without slots into another as replicas, since replication is never chained.
     pub(super) fn dissolve(&mut self, shard: ShardId, into: ShardId) {
         for member in self.members.values_mut() {
             if member.shard == shard {

@@ -1,4 +1,4 @@
-//! What is true of every topology, whatever was proposed.
+//! Topology invariants.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,11 @@ use super::{AckMode, Address, DEPARTED_MAX, Kind, Member, RaftId, Shard, Topolog
 use crate::id::{NodeId, ShardId};
 use crate::slot::{Slot, SlotSet};
 
-/// Admissions count up from 1; nobody gets near this.
+/// Sanity limit; Raft IDs count up from 1.
 const RAFT_ID_MAX: RaftId = RaftId::MAX / 2;
 
 impl Topology {
-    /// Says what is wrong, if anything is. Nothing that is read from a disk or a peer gets past this.
+    /// Checks all invariants. Runs on every topology that is read from disk or from a peer.
     pub fn check(&self) -> Result<(), String> {
         self.check_members()?;
         self.check_epochs()?;

@@ -1,4 +1,4 @@
-//! Which epoch a shard has, and gets.
+//! Assignment of config epochs to shards.
 
 use super::{Applied, Role, Topology};
 use crate::id::{NodeId, ShardId};
@@ -8,7 +8,7 @@ use crate::refusal::Refusal;
 pub(crate) const EPOCH_MAX: u64 = i64::MAX as u64;
 
 impl Topology {
-    /// CLUSTER SET-CONFIG-EPOCH: a node that is alone and has none yet chooses its own.
+    /// CLUSTER SET-CONFIG-EPOCH: allowed only on a node with no peers and an epoch of 0.
     pub(super) fn set_config_epoch(&mut self, node: NodeId, epoch: u64) -> Result<(), Refusal> {
         let shard = self.led(node, "SET-CONFIG-EPOCH")?;
         if epoch > EPOCH_MAX {
@@ -24,7 +24,8 @@ impl Topology {
         Ok(())
     }
 
-    /// CLUSTER BUMPEPOCH: the node's shard gets the highest of all, unless it has it. For a replica that is its primary's.
+    /// CLUSTER BUMPEPOCH: gives the node's shard a new epoch unless it already has the highest. Also works on a
+    /// replica.
     pub(super) fn bump_epoch(&mut self, node: NodeId) -> Result<Applied, Refusal> {
         let shard = match self.role(node) {
             Some(Role::Primary(shard) | Role::Replica(shard)) => shard,
@@ -46,7 +47,7 @@ impl Topology {
         self.current_epoch = self.current_epoch.max(epoch);
     }
 
-    /// An epoch that no shard ever had.
+    /// Returns an epoch that has never been used.
     pub(super) fn next_epoch(&self) -> Result<u64, Refusal> {
         match self.current_epoch < EPOCH_MAX {
             true => Ok(self.current_epoch + 1),
@@ -54,7 +55,7 @@ impl Topology {
         }
     }
 
-    /// The shard's own epoch if it is the highest, or the next.
+    /// Returns the shard's epoch if it is the highest, or else a new one.
     pub(super) fn highest(&self, shard: ShardId) -> Result<u64, Refusal> {
         match self.shards[&shard].epoch {
             0 => self.next_epoch(),
@@ -63,8 +64,8 @@ impl Topology {
         }
     }
 
-    /// `epoch` for a shard that will have slots if nobody else with slots has it, or the next. Redis lets two primaries find
-    /// out that they have the same; here it never comes to that.
+    /// Returns `epoch` if it would be unique once the shard owns slots, or else a new one. Redis resolves epoch
+    /// collisions afterwards; here they never occur.
     pub(super) fn distinct(&self, shard: ShardId, epoch: u64) -> Result<u64, Refusal> {
         let is_taken = self.shards.iter().any(|(&id, other)| {
             id != shard && other.epoch == epoch && (epoch > 0 || !other.slots.is_empty())

@@ -1,4 +1,4 @@
-//! A topology as it is written and read.
+//! The serialized form of a topology.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(super) struct Image {
     members: BTreeMap<NodeId, Member>,
     shards: BTreeMap<ShardId, Shard>,
     departed: Vec<NodeId>,
-    /// Left out where there is none, for versions before know no such field.
+    /// Omitted if `None`, for compatibility with earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     layout: Option<Layout>,
 }

@@ -1,4 +1,4 @@
-//! When a shard acknowledges a write, and who of its replicas has all of them: only such a one may follow the primary.
+//! A shard's acknowledgement mode and in-sync set. In durable mode only in-sync replicas may be promoted.
 
 use std::collections::BTreeSet;
 
@@ -11,15 +11,15 @@ use crate::refusal::Refusal;
 /// When a primary acknowledges a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum AckMode {
-    /// When it has it.
+    /// As soon as the primary has it.
     #[default]
     Async,
-    /// When every replica in sync has it, too.
+    /// Once every in-sync replica also has it.
     Durable,
 }
 
 impl AckMode {
-    /// As operators write it.
+    /// Returns the configuration value.
     pub fn name(self) -> &'static str {
         match self {
             AckMode::Async => "async",
@@ -28,26 +28,28 @@ impl AckMode {
     }
 }
 
-/// What the primary of a shard says of it, knowing the shard as it was at these numbers.
+/// A primary's update of the mode and in-sync set, conditional on the shard's epoch and revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InSync {
     pub shard: ShardId,
     pub expected_epoch: u64,
     pub expected_revision: u64,
     pub ack_mode: AckMode,
-    /// Must be none if the mode does not ask for them.
+    /// Must be empty in async mode.
     pub replicas: BTreeSet<NodeId>,
 }
 
 impl Shard {
-    /// Whether the replica may follow the primary without loss of what was acknowledged, as far as the mode promises that.
+    /// Returns whether promoting the replica preserves the guarantee of the acknowledgement mode.
     pub fn may_succeed(&self, replica: NodeId) -> bool {
         self.ack_mode == AckMode::Async || self.in_sync.contains(&replica)
     }
 
-    /// The replica leads from here on. Whoever was in sync still has all that was acknowledged, and the new primary
-    /// acknowledges nothing without them; the old primary may have more than that, and must come back first. If the new one
-    /// lacks something the others may have what it does not have.
+    /// Makes the replica the primary.
+    ///
+    /// The other in-sync replicas still have every acknowledged write and stay in the set. The old primary may have
+    /// unacknowledged writes and must resync first. If the new primary was not in sync, the set is cleared, since its
+    /// members may have diverged from it.
     pub(super) fn succeed(&mut self, replica: NodeId) {
         if !self.in_sync.remove(&replica) {
             self.in_sync.clear();
@@ -56,7 +58,7 @@ impl Shard {
         self.revision += 1;
     }
 
-    /// The replica is no more, or may have lost what it had.
+    /// Removes a replica that has left, or may have lost data, from the in-sync set.
     pub(super) fn distrust(&mut self, replica: NodeId) {
         if self.in_sync.remove(&replica) {
             self.revision += 1;

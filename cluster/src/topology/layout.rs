@@ -1,7 +1,7 @@
-//! A new cluster that assembles itself: with the node that completes it, the nodes share the slots among them and follow each
-//! other. It happens where that node is taken in, so all who read the log come to the same.
+//! Automatic assignment of slots and replicas in a new cluster.
 //!
-//! It happens once. As soon as a slot has an owner, whoever has said so, the layout is forgotten, and CLUSTER commands decide.
+//! It runs when the admission of the last required node is applied, so all nodes compute the same result. It runs at
+//! most once: the layout is discarded as soon as any slot has an owner.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,12 +9,12 @@ use super::{EPOCH_MAX, Kind, RaftId, Role, Topology};
 use crate::id::{NodeId, ShardId};
 use crate::slot::{Slot, SlotSet};
 
-/// What a new cluster is to be.
+/// The intended size of a new cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
-    /// At least one.
+    /// Number of primaries; at least one.
     pub primaries: u16,
-    /// Of each.
+    /// Number of replicas per primary.
     pub replicas: u16,
 }
 
@@ -25,24 +25,24 @@ impl Layout {
 }
 
 impl Topology {
-    /// What the cluster is to be when enough nodes are in it; none = it is for others to say, or was said.
+    /// Returns the layout that is waiting for enough nodes, if any.
     pub fn layout(&self) -> Option<Layout> {
         self.layout
     }
 
-    /// Has a cluster without slots become this.
+    /// Sets the layout of a cluster without slots.
     pub(crate) fn plan(&mut self, layout: Option<Layout>) {
         self.layout = layout.filter(|layout| layout.primaries > 0);
         self.assemble();
     }
 
-    /// Somebody may own a slot by now.
+    /// Discards the layout if any slot has an owner.
     pub(super) fn look_at_layout(&mut self) {
         let is_owned = self.shards.values().any(|shard| !shard.slots.is_empty());
         self.layout = self.layout.filter(|_| !is_owned);
     }
 
-    /// Carries the layout out if enough nodes are here. Who came first leads.
+    /// Applies the layout if there are enough nodes. The earliest members become primaries.
     pub(crate) fn assemble(&mut self) {
         let members = self.members.iter();
         let data = members.filter(|(_, member)| member.kind == Kind::Data);
@@ -53,7 +53,7 @@ impl Topology {
         };
         self.layout = None;
         nodes.sort_unstable();
-        // Whoever was told to follow somebody does.
+        // Nodes that are already replicas keep their role.
         let leads = |&(_, node): &(RaftId, NodeId)| match self.role(node) {
             Some(Role::Primary(shard)) => Some((node, shard)),
             _ => None,
@@ -77,7 +77,7 @@ impl Topology {
         }
     }
 
-    /// The shard with the fewest replicas; of several, one whose nodes are on other hosts.
+    /// Returns the shard with the fewest replicas, preferring one with no member on the node's host.
     fn shard_for(&self, node: NodeId, primaries: &[(NodeId, ShardId)]) -> Option<ShardId> {
         let host = |node| self.members.get(&node).and_then(|member| member.address.ip);
         let own = host(node);
@@ -91,7 +91,7 @@ impl Topology {
     }
 }
 
-/// The slots of one of `count` primaries, all of them with about as many.
+/// Returns the slots of primary `number` when they are divided evenly among `count` primaries.
 fn share(number: usize, count: usize) -> SlotSet {
     let all: Vec<Slot> = Slot::all().collect();
     let end = |number: usize| all.len() * number / count;

@@ -1,4 +1,4 @@
-//! One node as all know it.
+//! Cluster members and their addresses.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::id::{NodeId, ShardId};
 
-/// A node's name in the log; never 0.
+/// A node's Raft ID; never 0.
 pub type RaftId = u64;
 
 /// Whether a node holds data.
@@ -18,23 +18,23 @@ pub enum Kind {
     Witness,
 }
 
-/// Where a node is reached.
+/// A node's network address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Address {
     /// Not known before the first contact with a peer.
     pub ip: Option<IpAddr>,
     pub port: u16,
     pub bus_port: u16,
-    /// `cluster-announce-hostname`; empty = none. It stands in texts that clients split at spaces and commas, so others than
-    /// [`Address::is_hostname`] are not read.
+    /// `cluster-announce-hostname`, or empty. It appears in replies that clients split at spaces and commas, so
+    /// deserialization checks [`Address::is_hostname`].
     #[serde(deserialize_with = "hostname")]
     pub hostname: String,
-    /// Of clients that speak TLS; 0 = there is none. Then it is not written: programs that know no such port can read it.
+    /// The TLS client port, or 0 if there is none. Omitted if 0, for compatibility with earlier releases.
     #[serde(default, skip_serializing_if = "is_none")]
     pub tls_port: u16,
 }
 
-/// Bytes of the longest name, as in Redis.
+/// Maximum hostname length in bytes, as in Redis.
 const HOSTNAME_MAX: usize = 255;
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]
@@ -43,7 +43,7 @@ fn is_none(port: &u16) -> bool {
 }
 
 impl Address {
-    /// The port for clients of one kind. Whoever speaks no TLS is told of the other one where there is nothing else.
+    /// Returns the port to report to a client. Falls back to the TLS port if there is no plaintext port.
     pub fn port_for(&self, over_tls: bool) -> u16 {
         match over_tls || self.port == 0 {
             true => self.tls_port,
@@ -51,7 +51,7 @@ impl Address {
         }
     }
 
-    /// Whether the text may be a node's name.
+    /// Returns whether the text is a valid hostname.
     pub fn is_hostname(text: &str) -> bool {
         let is_fit = |byte: u8| byte.is_ascii_alphanumeric() || b"-.".contains(&byte);
         text.len() <= HOSTNAME_MAX && text.bytes().all(is_fit)
@@ -66,7 +66,7 @@ fn hostname<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Err
     }
 }
 
-/// What a node says of itself when it joins.
+/// A node's description of itself when it joins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admission {
     pub node: NodeId,
@@ -76,7 +76,7 @@ pub struct Admission {
     pub address: Address,
 }
 
-/// See the module.
+/// A node's entry in the topology.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub raft_id: RaftId,

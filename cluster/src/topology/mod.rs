@@ -1,5 +1,5 @@
-//! What all nodes agree on: the members, the shards, who owns which slot. It changes only by applying entries of the log, in
-//! their order, so it is the same on every node at the same index.
+//! Membership, shards and slot ownership. The topology changes only by applying Raft log entries in order, so it is
+//! identical on all nodes at the same index.
 
 mod change;
 mod check;
@@ -33,7 +33,7 @@ use crate::slot::Slot;
 use crate::switches::{Rule, is_off};
 use image::Image;
 
-/// See the module. Only one that passes [`Topology::check`] is read from bytes.
+/// The replicated cluster configuration. Deserialization validates it with [`Topology::check`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Image", into = "Image")]
 pub struct Topology {
@@ -44,17 +44,16 @@ pub struct Topology {
     next_raft_id: RaftId,
     members: BTreeMap<NodeId, Member>,
     shards: BTreeMap<ShardId, Shard>,
-    /// Who left last, the latest at the end: tools ask every node to forget the same one, and each must be able to say that
-    /// it is done.
+    /// Recently removed nodes, oldest first. Tools send CLUSTER FORGET to every node, and each must reply with success.
     departed: Vec<NodeId>,
-    /// Until a slot has an owner for the first time.
+    /// The planned initial layout; cleared once any slot has an owner.
     layout: Option<Layout>,
 }
 
-/// More than any tool forgets in one go.
+/// Limit on `departed`; more nodes than any tool removes in one run.
 const DEPARTED_MAX: usize = 256;
 
-/// A node's place.
+/// A node's role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     Primary(ShardId),
@@ -63,7 +62,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// Where the node is with its data.
+    /// Returns the node's shard, or `None` for a witness.
     pub fn shard(self) -> Option<ShardId> {
         match self {
             Role::Primary(shard) | Role::Replica(shard) => Some(shard),
@@ -72,17 +71,15 @@ impl Role {
     }
 }
 
-/// What CLUSTER FORGET has to do.
+/// The action that CLUSTER FORGET requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ForgetAction {
-    /// The node must be dismissed.
     Due,
-    /// It left already.
     Done,
 }
 
 impl Topology {
-    /// A cluster of one: every node's first topology.
+    /// Creates a single-node cluster, the initial topology of every node.
     pub fn alone(cluster: ClusterId, shard: ShardId, founder: Admission) -> Topology {
         let mut topology = Topology {
             cluster,
@@ -97,8 +94,8 @@ impl Topology {
         topology
     }
 
-    /// What a node founds for itself after CLUSTER RESET SOFT: it forgets the others and all slots, and keeps the epochs. It
-    /// must have left this cluster, if there are others in it. `holds_copy`: it was a replica there.
+    /// Returns a node's topology after CLUSTER RESET SOFT: no peers and no slots, but the same epochs. The node must
+    /// already have left this cluster if it has other members. `holds_copy` is whether the node was a replica.
     pub fn refounded(
         &self,
         cluster: ClusterId,
@@ -108,7 +105,7 @@ impl Topology {
     ) -> Topology {
         let node = founder.node;
         let epoch = match self.role(node) {
-            // That of a replica is its primary's.
+            // A replica's epoch belongs to its primary.
             Some(Role::Primary(led)) => self.shards.get(&led).map_or(0, |led| led.epoch),
             _ => 0,
         };
@@ -138,7 +135,7 @@ impl Topology {
         members.find_map(|(&node, member)| (member.raft_id == raft_id).then_some((node, member)))
     }
 
-    /// Nobody's, if the node is unknown.
+    /// Returns the node's role, or `None` if it is not a member.
     pub fn role(&self, node: NodeId) -> Option<Role> {
         let member = self.members.get(&node)?;
         Some(match (member.kind, self.shards.get(&member.shard)) {
@@ -153,7 +150,7 @@ impl Topology {
         matches!(self.role(node), Some(Role::Primary(_)))
     }
 
-    /// Whether the keys that the node has are its own: a replica's are its primary's.
+    /// Returns whether the node owns its keys, as opposed to holding a copy of another node's.
     pub fn owns_keys(&self, node: NodeId) -> bool {
         let Some(Role::Primary(shard)) = self.role(node) else {
             return false;
@@ -161,7 +158,7 @@ impl Topology {
         self.shards.get(&shard).is_some_and(|own| !own.holds_copy)
     }
 
-    /// The members of a shard that follow its primary, in the order of their names.
+    /// Returns the replicas of a shard, ordered by node ID.
     pub fn replicas(&self, shard: ShardId) -> impl Iterator<Item = (NodeId, &Member)> {
         let primary = self.shards.get(&shard).map(|shard| shard.primary);
         let members = self.members.iter().map(|(&node, member)| (node, member));
@@ -186,26 +183,28 @@ impl Topology {
         self.members.len() > 16
     }
 
-    /// Whose slot it is.
+    /// Returns the shard that owns the slot.
     pub fn owner(&self, slot: Slot) -> Option<(ShardId, &Shard)> {
         let mut shards = self.shards.iter().map(|(&id, shard)| (id, shard));
         shards.find(|(_, shard)| shard.slots.contains(slot))
     }
 
-    /// The id that the next admission gets; the leader proposes it, one admission at a time.
+    /// Returns the Raft ID for the next admission. The leader proposes one admission at a time.
     pub fn next_raft_id(&self) -> RaftId {
         self.next_raft_id
     }
 
-    /// The last join of a member: what it has asked for before it says no more.
+    /// Raises a member's join counter, which voids its earlier join requests.
     pub(crate) fn note_join(&mut self, node: NodeId, join: u64) {
         if let Some(member) = self.members.get_mut(&node) {
             member.join = member.join.max(join);
         }
     }
 
-    /// Takes a node in as the primary of a shard of its own without slots, unless it is a witness. A newer incarnation of a
-    /// member gets a new id and keeps its place: what data it still has is another question. Returns its id in the log.
+    /// Admits a node and returns its Raft ID. A data node becomes the primary of a new shard without slots.
+    ///
+    /// A member that rejoins gets a new Raft ID and keeps its role, but leaves the in-sync set, since it may have lost
+    /// data.
     pub fn admit(&mut self, shard: ShardId, admission: Admission) -> RaftId {
         let node = admission.node;
         let old = self.members.get(&node).map(|known| known.raft_id);
@@ -229,7 +228,7 @@ impl Topology {
         }
         self.remove(node);
         if admission.kind == Kind::Data {
-            // One that is there already is joined: two nodes cannot both found it.
+            // If the shard already exists, the node joins it as a replica.
             self.shards.entry(shard).or_insert_with(|| Shard::new(node));
         }
         let member = Member::new(raft_id, shard, admission);
@@ -237,12 +236,12 @@ impl Topology {
         raft_id
     }
 
-    /// Whether the node was a member, and is none any more.
+    /// Returns whether the node was recently removed.
     pub fn has_left(&self, node: NodeId) -> bool {
         self.departed.contains(&node)
     }
 
-    /// Whether an operator may have `by` ask for the dismissal of `node`.
+    /// Checks whether CLUSTER FORGET of `node` is allowed on the node `by`.
     pub fn may_forget(&self, by: NodeId, node: NodeId) -> Result<ForgetAction, Refusal> {
         let shard = self.members.get(&node).map(|member| member.shard);
         let is_followed = shard.is_some_and(|shard| self.role(by) == Some(Role::Replica(shard)));
@@ -252,7 +251,7 @@ impl Topology {
         self.may_dismiss(by, node)
     }
 
-    /// Whether `by` may have `node` dismissed. Its own primary, too, when that has gone.
+    /// Checks whether `by` may propose the removal of `node`. Unlike CLUSTER FORGET, this allows its own primary.
     pub fn may_dismiss(&self, by: NodeId, node: NodeId) -> Result<ForgetAction, Refusal> {
         if !self.members.contains_key(&node) {
             return match self.has_left(node) {
@@ -266,9 +265,10 @@ impl Topology {
         self.may_leave(node).map(|()| ForgetAction::Due)
     }
 
-    /// Lets a node go, if it is there: by CLUSTER FORGET or its own CLUSTER RESET. Refused while it leads slots: here that
-    /// would take them from everybody, not only from the view of the node that was asked. Its replicas, which have no data
-    /// then, get one of their own as the primary.
+    /// Removes a node, if present, for CLUSTER FORGET or its own CLUSTER RESET.
+    ///
+    /// Fails while the node owns slots: unlike in Redis, they would be unassigned cluster-wide and not just in one
+    /// node's view. If it has replicas, one of them becomes primary.
     pub fn dismiss(&mut self, node: NodeId) -> Result<(), Refusal> {
         if !self.members.contains_key(&node) {
             return Ok(());
@@ -293,7 +293,7 @@ impl Topology {
         }
     }
 
-    /// Takes a node out of every place that it has. A shard goes to its first replica; without one it ends.
+    /// Removes a node unconditionally. A primary's shard passes to its first replica, or is removed if there is none.
     fn remove(&mut self, node: NodeId) {
         if let Some(Role::Primary(shard)) = self.role(node) {
             let successor = self.replicas(shard).next().map(|(successor, _)| successor);
@@ -315,7 +315,7 @@ impl Topology {
         self.members.remove(&node);
     }
 
-    /// Ends a shard, which has no members any more.
+    /// Removes a shard that has no members left.
     fn end(&mut self, shard: ShardId) {
         self.shards.remove(&shard);
         for other in self.shards.values_mut() {

@@ -8,44 +8,43 @@ use super::in_sync::AckMode;
 use crate::id::{NodeId, ShardId};
 use crate::slot::{Slot, SlotSet};
 
-/// See the module. Its replicas are the other members that name it.
+/// A shard's entry in the topology. Its replicas are the other members with its ID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
     pub primary: NodeId,
-    /// Rises with every change of the primary, and when slots of another shard come to this one. CLUSTER ADDSLOTS leaves it
-    /// alone, as in Redis: SET-CONFIG-EPOCH must work after it. Unless it is 0, no other shard has the same.
+    /// The config epoch. Increases on every change of primary and when slots move in from another shard. CLUSTER
+    /// ADDSLOTS leaves it unchanged, as in Redis, so that SET-CONFIG-EPOCH works afterwards. Unique unless it is 0.
     pub epoch: u64,
     pub slots: SlotSet,
-    /// Slots of this shard on their way to another, and which. A shard, not its primary: a failover leaves the mark true.
+    /// Migrating slots and their targets. A target is a shard, not a node, so the state survives a failover.
     pub migrating: BTreeMap<Slot, ShardId>,
-    /// Slots of others on their way here, and which shard was said to hold them.
+    /// Importing slots and their declared source shards.
     pub importing: BTreeMap<Slot, ShardId>,
     pub ack_mode: AckMode,
-    /// The replicas that have everything that was ever acknowledged; the primary has it anyway. Nobody if the mode does not
-    /// ask for them.
+    /// The replicas that have every acknowledged write. Excludes the primary; empty in async mode.
     pub in_sync: BTreeSet<NodeId>,
-    /// How often these two were changed.
+    /// Incremented on every update of `primary`, `ack_mode` or `in_sync`.
     pub revision: u64,
-    /// Of a cluster of one that a replica has founded when it was let go: the keys that the node holds are the copy it made
-    /// then, and another shard has them. Ends with the first slot.
+    /// Set in the single-node cluster of a removed replica, whose keys are only a copy of another shard's. Cleared when
+    /// the shard gets a slot.
     #[serde(default)]
     pub holds_copy: bool,
-    /// Of a replication group: whose data it copies. Then its primary is a replica too, and takes no writes. Left out where there is
-    /// nothing to say, for versions before know no such field.
+    /// The external server that a replication group replicates from; its primary then accepts no writes. Omitted if
+    /// `None`, for compatibility with earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outside: Option<ExternalPrimary>,
 }
 
-/// A server that is no member: one of Redis, of Valkey, or a node that stands alone.
+/// A Redis, Valkey or standalone server outside the group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExternalPrimary {
-    /// A name or an address.
+    /// A hostname or IP address.
     pub host: String,
     pub port: u16,
 }
 
 impl ExternalPrimary {
-    /// Bytes of the longest name of a host.
+    /// Maximum length of `host` in bytes.
     pub const HOST_MAX: usize = 255;
 }
 
@@ -65,20 +64,20 @@ impl Shard {
         }
     }
 
-    /// Takes slots in; what was on its way here has come.
+    /// Adds slots and clears their IMPORTING state.
     pub(super) fn gain(&mut self, slots: &SlotSet) {
         self.slots.unite(slots);
         self.holds_copy &= slots.is_empty();
         self.importing.retain(|&slot, _| !slots.contains(slot));
     }
 
-    /// Lets slots go; what was on its way to others is not this shard's business any more.
+    /// Removes slots and clears their MIGRATING state.
     pub(super) fn lose(&mut self, slots: &SlotSet) {
         self.slots.subtract(slots);
         self.migrating.retain(|&slot, _| !slots.contains(slot));
     }
 
-    /// Another shard is no more.
+    /// Clears the migrations to and from a removed shard.
     pub(super) fn forget(&mut self, other: ShardId) {
         self.migrating.retain(|_, shard| *shard != other);
         self.importing.retain(|_, shard| *shard != other);

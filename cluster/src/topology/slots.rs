@@ -1,4 +1,4 @@
-//! Who owns which slot: the changes of CLUSTER ADDSLOTS, DELSLOTS, SETSLOT and their like.
+//! Slot ownership changes: CLUSTER ADDSLOTS, DELSLOTS, SETSLOT and related commands.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,16 +8,17 @@ use crate::id::{NodeId, ShardId};
 use crate::refusal::Refusal;
 use crate::slot::{Slot, SlotSet};
 
-/// What becomes of a shard whose last slot another one gets (`cluster-allow-replica-migration` of the node that was asked).
+/// The policy for a shard that loses its last slot to another (`cluster-allow-replica-migration` on the node that ran
+/// the command).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EmptyShardPolicy {
-    /// It stays, without slots.
+    /// Keep the shard, without slots.
     Stays,
-    /// Its members become replicas of who got the slot.
+    /// Make its members replicas of the new owner.
     Follows,
 }
 
-/// Why a command names slots.
+/// Whether a command adds or deletes slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Naming {
     ToAdd,
@@ -25,9 +26,10 @@ pub enum Naming {
 }
 
 impl Topology {
-    /// The set of the slots that a command names. What it names twice is an error that no set can show, and Redis reports the
-    /// first error in the order of the arguments; so this looks at the owners too, as this node knows them now. That they
-    /// are still the same is checked when the change is applied.
+    /// Validates a command's slot arguments and collects them into a set.
+    ///
+    /// Duplicates must be detected here, and Redis reports the first error in argument order, so ownership is checked
+    /// here too, against the local topology. It is checked again when the change is applied.
     pub fn named_slots(
         &self,
         naming: Naming,
@@ -65,7 +67,7 @@ impl Topology {
         self.gain(own, slots)
     }
 
-    /// Hands free slots to a shard.
+    /// Assigns unowned slots to a shard.
     fn gain(&mut self, own: ShardId, slots: &SlotSet) -> Result<(), Refusal> {
         if slots.is_empty() {
             return Ok(());
@@ -78,7 +80,7 @@ impl Topology {
         Ok(())
     }
 
-    /// The shard that the node leads owns all slots, and nobody else owns any. A witness leads none.
+    /// Assigns all slots to the node's shard. Does nothing unless the node is a primary.
     pub(crate) fn own_everything(&mut self, node: NodeId) {
         if let Some(Role::Primary(own)) = self.role(node) {
             let all = Slot::all().collect();
@@ -111,7 +113,7 @@ impl Topology {
                 }
                 Ok(())
             }
-            // They own none.
+            // Replicas and witnesses own no slots.
             Some(Role::Replica(_) | Role::Witness) => Ok(()),
             None => Err(Refusal::UnknownNode(node)),
         }
@@ -151,8 +153,8 @@ impl Topology {
         Ok(())
     }
 
-    /// The shard at the other end of a mark of `own`. Redis lets a node name itself and then sends its clients in a circle;
-    /// Valkey's refusal is better.
+    /// Returns the shard at the other end of a migration. Like Valkey, this rejects the node itself; Redis accepts it
+    /// and then redirects clients in a loop.
     fn counterpart(&self, own: ShardId, node: NodeId) -> Result<ShardId, Refusal> {
         Err(match self.role(node) {
             Some(Role::Primary(shard)) if shard != own => return Ok(shard),
@@ -171,8 +173,8 @@ impl Topology {
         Ok(())
     }
 
-    /// The new owner's mark and the old one's are closed. A change of the owner raises the new one's epoch, unless it is the
-    /// highest already, so a long migration does not cost an epoch for each slot.
+    /// Moves slots to a shard and clears their migration state on both sides. The new owner's epoch is bumped unless it
+    /// is already the highest, so a long migration does not use one epoch per slot.
     pub(super) fn give_slots(
         &mut self,
         by: NodeId,
@@ -222,7 +224,7 @@ impl Topology {
         let own = self.led(node, "MEET")?;
         let mut free = slots.clone();
         free.subtract(&self.owned());
-        // Brought before: what it has now is newer.
+        // If this change was applied before, the shard's current epoch is newer.
         let wanted = match self.shards[&own].epoch {
             0 => epoch.min(EPOCH_MAX),
             epoch => epoch,

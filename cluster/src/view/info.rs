@@ -10,10 +10,9 @@ pub enum State {
     Fail,
 }
 
-/// Whether this node is on the side that may decide.
+/// Whether this node can reach a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// It hears enough voters.
     Majority,
     Minority,
 }
@@ -21,13 +20,13 @@ pub enum Standing {
 /// `cluster-require-full-coverage`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Coverage {
-    /// One slot that nobody serves takes all down.
+    /// The cluster is down if any slot is not served.
     Full,
-    /// Each slot is on its own.
+    /// The remaining slots stay available.
     Partial,
 }
 
-/// What went over the bus, by the kind of message.
+/// Cluster bus message counts, by type.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Traffic {
     pub sent: Vec<(&'static str, u64)>,
@@ -50,7 +49,7 @@ impl Traffic {
     }
 }
 
-/// Slots by what is thought of their owners.
+/// Slot counts by the verdict on their owners.
 #[derive(Default)]
 struct Served {
     ok: usize,
@@ -59,7 +58,7 @@ struct Served {
 }
 
 impl View<'_> {
-    /// The voters' majority takes the place of Redis's majority of primaries with slots: it is what decides here.
+    /// Returns `cluster_state`. The Raft quorum replaces Redis's majority of slot-owning primaries.
     pub fn state(&self, standing: Standing, coverage: Coverage) -> State {
         let Served { ok, suspected, .. } = self.served();
         let needed = match coverage {
@@ -98,7 +97,7 @@ impl View<'_> {
         text
     }
 
-    /// The numbers of CLUSTER INFO, by their names.
+    /// Returns the numeric fields of CLUSTER INFO.
     pub fn figures(&self, traffic: &Traffic) -> Vec<(String, u64)> {
         let Served {
             ok,

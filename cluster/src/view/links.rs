@@ -4,7 +4,7 @@ use super::{Tree, View};
 use crate::id::NodeId;
 use crate::topology::Kind;
 
-/// Who made a link.
+/// Whether a link is outbound or inbound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     To,
@@ -17,14 +17,14 @@ pub struct Link {
     pub direction: Direction,
     pub node: NodeId,
     pub created_ms: u64,
-    /// Bytes wait that the peer did not take yet.
+    /// Whether the send buffer has pending bytes.
     pub is_writing: bool,
     pub buffer_bytes: u64,
     pub waiting_bytes: u64,
 }
 
 impl View<'_> {
-    /// CLUSTER LINKS, in the order that is given, those to witnesses left out.
+    /// CLUSTER LINKS, in the given order and without links to witnesses.
     pub fn links(&self, links: impl IntoIterator<Item = Link>) -> Tree {
         let is_shown = |link: &Link| {
             let member = self.topology.member(link.node);

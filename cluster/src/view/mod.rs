@@ -1,6 +1,8 @@
-//! What one node shows of the cluster: where commands go, and what CLUSTER NODES, SLOTS, SHARDS, INFO and their like answer.
-//! Functions of the topology, of who is asked, and of what that node knows of the others. Witnesses are not shown: clients
-//! could do nothing with them.
+//! The cluster as one node presents it to clients: routing, and the replies to CLUSTER NODES, SLOTS, SHARDS, INFO and
+//! related commands.
+//!
+//! All are pure functions of the topology, the local node and its peer states. Witnesses are hidden, since clients
+//! cannot use them.
 
 mod info;
 mod links;
@@ -23,30 +25,30 @@ pub use tree::Tree;
 use crate::id::{NodeId, ShardId};
 use crate::topology::{Address, Kind, Member, Topology};
 
-/// What a node thinks of another.
+/// The failure detector's assessment of a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Verdict {
     #[default]
     Reachable,
-    /// This node does not hear it: `fail?`.
+    /// This node cannot reach the peer: `fail?`.
     Suspected,
-    /// It is agreed that it is down: `fail`.
+    /// A quorum agrees that the peer is down: `fail`.
     Failed,
 }
 
-/// What a node knows of another, or of itself, that is not in the log.
+/// Locally observed state of a node, which is not stored in the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Peer {
-    /// When the ping was sent that is not answered yet, in milliseconds since 1970; 0 if there is none.
+    /// Unix time in milliseconds of the outstanding ping, or 0 if there is none.
     pub ping_sent_ms: u64,
     pub pong_received_ms: u64,
     pub is_connected: bool,
     pub verdict: Verdict,
-    /// Bytes of the replication stream that it has; the one thing that is used of the node itself.
+    /// The replication offset. Also used for the local node.
     pub offset: u64,
-    /// A replica: whether its stream flows.
+    /// Whether the node is a replica whose replication link is up.
     pub is_linked: bool,
-    /// `replica-priority`; 0 = it never leads.
+    /// `replica-priority`; 0 prevents promotion.
     pub priority: u32,
 }
 
@@ -57,19 +59,19 @@ impl Peer {
     }
 }
 
-/// How clients are told where a node is: `cluster-preferred-endpoint-type`.
+/// The kind of endpoint reported to clients: `cluster-preferred-endpoint-type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Preferred {
     Ip,
     Hostname,
     /// `cluster-announce-ip` is a host name: nodes that announce one are named by it, the rest by IP address.
     Announced,
-    /// At the address that the client knows, under another port.
+    /// Clients reuse the host that they connected to, with another port.
     Unknown,
 }
 
 impl Preferred {
-    /// Empty for "where you are".
+    /// Returns the host to report. Empty means the host that the client is connected to.
     fn endpoint(self, address: &Address) -> String {
         match self {
             Preferred::Ip => ip(address),
@@ -81,20 +83,20 @@ impl Preferred {
     }
 }
 
-/// Empty as long as it is unknown, as in Redis.
+/// Formats the IP address. Empty while it is unknown, as in Redis.
 fn ip(address: &Address) -> String {
     address.ip.map_or_else(String::new, |ip| ip.to_string())
 }
 
-/// See the module. Put together when a client asks.
+/// The inputs of cluster replies and routing, assembled on demand.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     pub topology: &'a Topology,
     pub myself: NodeId,
-    /// Who is missing was never heard of.
+    /// Peer states. Nodes that have never been contacted may be missing.
     pub peers: &'a BTreeMap<NodeId, Peer>,
     pub preferred: Preferred,
-    /// Whether the ports are those of clients that speak TLS.
+    /// Whether to report TLS ports.
     pub over_tls: bool,
 }
 
@@ -109,7 +111,7 @@ impl<'a> View<'a> {
         self.peers.get(&node).copied().unwrap_or_default()
     }
 
-    /// Nobody suspects itself.
+    /// Returns the verdict on a node. The local node is always reachable.
     fn verdict(&self, node: NodeId) -> Verdict {
         match node == self.myself {
             true => Verdict::Reachable,
@@ -117,7 +119,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Those who hold data.
+    /// Returns all members except witnesses.
     fn shown(&self) -> impl Iterator<Item = (NodeId, &'a Member)> {
         let members = self.topology.members().iter();
         let data = members.filter(|(_, member)| member.kind == Kind::Data);

@@ -9,7 +9,7 @@ use crate::refusal::Refusal;
 use crate::topology::{Kind, Member, Role};
 
 impl View<'_> {
-    /// CLUSTER NODES. A witness shows its own line, for tools look for one, and nobody else's.
+    /// CLUSTER NODES. Witnesses are omitted, except that a witness lists itself because tools need a `myself` line.
     pub fn nodes(&self) -> String {
         let mut text = String::new();
         for (&node, member) in self.topology.members() {
@@ -40,7 +40,7 @@ impl View<'_> {
     }
 }
 
-/// One node's line, without its end.
+/// One node's line, without the newline.
 struct Line<'a> {
     view: &'a View<'a>,
     node: NodeId,
@@ -116,7 +116,7 @@ impl Line<'_> {
         flags.into_iter().flatten().collect::<Vec<_>>().join(",")
     }
 
-    /// What is on its way to or from this shard, in the order of the slots.
+    /// Writes the shard's migrating and importing slots, in slot order.
     fn open_slots(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(shard) = self.view.topology.shards().get(&self.member.shard) else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Where a command is served: what every request of a cluster node is held against.
+//! The routing table that every request is checked against in cluster mode.
 
 use std::collections::BTreeMap;
 
@@ -7,23 +7,22 @@ use crate::id::{NodeId, ShardId};
 use crate::slot::{SLOTS, Slot, SlotSet};
 use crate::topology::{Role, Shard};
 
-/// Nobody's slot.
+/// The owner index of an unassigned slot.
 const NOBODY: u16 = u16::MAX;
 
-/// The topology as one node routes by it: made anew when the topology, the state or a setting changes, shared by all
-/// connections, read without a lock.
+/// An immutable routing table that all connections read without locking. Rebuilt when the topology, the cluster state
+/// or a setting changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Routing {
-    /// For each slot the index of its owner, or [`NOBODY`].
+    /// For each slot, the index of its owner in `shards`, or [`UNASSIGNED`].
     owners: Box<[u16]>,
-    /// Shards with slots; there cannot be more than slots.
+    /// The shards that own slots; never more than there are slots.
     places: Vec<Place>,
     part: Part,
-    /// Slots on their way from here, and to whom.
+    /// Migrating slots and their targets.
     migrating: BTreeMap<Slot, Target>,
-    /// Slots on their way here.
     importing: SlotSet,
-    /// See [`Routing::mine`].
+    /// See [`Routing::owned_slots`].
     mine: SlotSet,
     /// See [`Routing::serves`].
     served: SlotSet,
@@ -31,7 +30,7 @@ pub struct Routing {
     when_down: WhenDown,
 }
 
-/// What this node is for the slots of its own shard, by its index.
+/// This node's role, with the index of its shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Part {
     Primary(u16),
@@ -47,17 +46,17 @@ pub struct Place {
     pub primary: Target,
 }
 
-/// Where a client is sent.
+/// The destination of a redirection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     pub node: NodeId,
-    /// As redirections say it: `host:port`.
+    /// `host:port`, as written in MOVED and ASK.
     pub endpoint: String,
-    /// The same for clients that speak TLS.
+    /// The endpoint for TLS clients.
     pub tls_endpoint: String,
 }
 
-/// What is served although the cluster is down.
+/// The commands that are allowed while the cluster is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct WhenDown {
     /// `cluster-allow-reads-when-down`
@@ -66,24 +65,24 @@ pub struct WhenDown {
     pub allow_shard_pubsub: bool,
 }
 
-/// What matters of a command and its connection; of EXEC: of all that is queued.
+/// The command and connection flags that affect routing. For EXEC, they cover all queued commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Call {
     pub is_write: bool,
-    /// The client said ASKING, or the command needs no such word.
+    /// The client sent ASKING, or the command implies it.
     pub is_asking: bool,
-    /// The client said READONLY.
+    /// The client sent READONLY.
     pub is_readonly: bool,
     pub is_shard_pubsub: bool,
     pub is_migrate: bool,
 }
 
-/// Which of a command's keys are here. Asked for only if their slot is open.
+/// Whether a command's keys exist locally. Only needed for a migrating or importing slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Presence {
     pub some_here: bool,
     pub some_missing: bool,
-    /// Not all are the same key.
+    /// Whether the command has more than one distinct key.
     pub are_several: bool,
 }
 
@@ -99,10 +98,10 @@ pub enum Redirection<'a> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Down {
-    /// The slot is nobody's.
+    /// The slot is unassigned.
     NotServed,
     Cluster,
-    /// Reads would be served.
+    /// The cluster is down and accepts only reads.
     ReadsOnly,
 }
 
@@ -175,28 +174,28 @@ impl Routing {
         self.places.get(usize::from(self.owners[slot.index()]))
     }
 
-    /// Whether this node leads the slot's shard.
+    /// Returns whether this node is the slot's primary.
     pub fn is_mine(&self, slot: Slot) -> bool {
         self.mine.contains(slot)
     }
 
-    /// The slots of the shard that this node leads.
+    /// Returns the slots whose primary is this node.
     pub fn mine(&self) -> &SlotSet {
         &self.mine
     }
 
-    /// Whether every command on keys of this slot alone is served here, which [`Routing::route`] then says too.
+    /// Returns whether [`Routing::route`] accepts every command whose keys are all in this slot.
     #[inline]
     pub fn serves(&self, slot: Slot) -> bool {
         self.served.contains(slot)
     }
 
-    /// Whether this node leads a shard with slots.
+    /// Returns whether this node is a primary that owns slots.
     pub fn leads(&self) -> bool {
         matches!(self.part, Part::Primary(_))
     }
 
-    /// Whether what is to be done depends on which keys are here: then only who holds them can say.
+    /// Returns whether the slot is migrating or importing, so that routing depends on which keys exist locally.
     pub fn is_open(&self, slot: Slot) -> bool {
         self.migrating.contains_key(&slot) || self.importing.contains(slot)
     }
@@ -205,8 +204,10 @@ impl Routing {
         self.state
     }
 
-    /// Whether a command is served here, by the slots of its keys in their order. `keys` is asked if their slot is open; who
-    /// does not know may say that all are here: then the command goes to who does, and is asked about again there.
+    /// Decides whether to serve a command locally, given the slots of its keys in argument order.
+    ///
+    /// `keys` is only called for a migrating or importing slot. A caller without access to the keyspace may report all
+    /// keys as present, since the command is routed again where the keys are.
     pub fn route(
         &self,
         slots: impl IntoIterator<Item = Slot>,
@@ -257,7 +258,7 @@ impl Routing {
         let Some(to) = self.migrating.get(&slot) else {
             return Ok(());
         };
-        // Channels are here or nowhere; MIGRATE moves what is here.
+        // Channels are not migrated, and MIGRATE operates on local keys.
         if call.is_migrate || call.is_shard_pubsub {
             return Ok(());
         }
@@ -270,7 +271,8 @@ impl Routing {
     }
 }
 
-/// Keys that are missing may still be at the other end, unless it is one: then that end has sent the client here.
+/// Routes an ASKING command on an importing slot. With several keys, missing ones may still be on the source. With one
+/// key, the source has redirected the client here.
 fn serve_imported<'a>(call: Call, keys: impl FnOnce() -> Presence) -> Result<(), Redirection<'a>> {
     let keys = match call.is_shard_pubsub {
         true => Presence::default(),
@@ -294,7 +296,7 @@ impl WhenDown {
 }
 
 impl Presence {
-    /// Of keys, each with whether it is here.
+    /// Summarizes `(key, exists)` pairs.
     pub fn of<'k>(keys: impl IntoIterator<Item = (&'k [u8], bool)>) -> Presence {
         let mut presence = Presence::default();
         let mut first = None;

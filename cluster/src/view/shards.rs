@@ -7,7 +7,7 @@ use crate::id::{NodeId, ShardId};
 use crate::topology::{Member, Shard};
 
 impl View<'_> {
-    /// CLUSTER SLOTS: the ranges in ascending order, each with its primary and those replicas that are of use.
+    /// CLUSTER SLOTS: the ranges in ascending order, each with its primary and available replicas.
     pub fn slots(&self) -> Tree {
         let mut entries: Vec<(RangeInclusive<u16>, Vec<Tree>)> = Vec::new();
         for (&id, shard) in self.topology.shards() {
@@ -28,12 +28,12 @@ impl View<'_> {
         Tree::Array(entries.into_iter().map(entry).collect())
     }
 
-    /// A replica that is up and has some data.
+    /// Returns whether a replica has synced and has not failed.
     fn is_of_use(&self, node: NodeId) -> bool {
         self.verdict(node) != Verdict::Failed && self.peer(node).has_synced()
     }
 
-    /// `[endpoint, port, id, what else there is to know of the address]`
+    /// Builds a node entry of CLUSTER SLOTS: `[endpoint, port, id, metadata]`.
     fn brief(&self, node: NodeId, member: &Member) -> Tree {
         let address = &member.address;
         let endpoint = match self.preferred {
@@ -55,8 +55,8 @@ impl View<'_> {
         ])
     }
 
-    /// CLUSTER SHARDS with the fields of Redis. Valkey's third one, `id`, ends the connection of clients that do not know it
-    /// (go-redis before 9.20); CLUSTER MYSHARDID tells it too.
+    /// CLUSTER SHARDS, with Redis's fields. Valkey's extra `id` field is omitted because it makes some clients
+    /// (go-redis before 9.20) drop the connection; CLUSTER MYSHARDID returns that ID.
     pub fn shards(&self) -> Tree {
         let shards = self.topology.shards().iter();
         Tree::Array(shards.map(|(&id, shard)| self.shard(id, shard)).collect())

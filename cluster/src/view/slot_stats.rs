@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use super::{Tree, View};
 use crate::slot::Slot;
 
-/// What is counted of a slot.
+/// A per-slot metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Metric {
     KeyCount,
@@ -15,14 +15,14 @@ pub enum Metric {
     NetworkBytesOut,
 }
 
-/// Which of the slots with the most, or the fewest, come first.
+/// The sort order of ORDERBY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     Ascending,
     Descending,
 }
 
-/// The counts of a slot.
+/// The counters of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SlotUsage {
     pub keys: u64,
@@ -39,7 +39,7 @@ impl Metric {
         Metric::NetworkBytesOut,
     ];
 
-    /// What is there while `cluster-slot-stats-enabled` is no.
+    /// The metrics that are available without `cluster-slot-stats-enabled`.
     pub const ALWAYS: [Metric; 1] = [Metric::KeyCount];
 
     pub fn name(self) -> &'static str {
@@ -62,7 +62,7 @@ impl Metric {
 }
 
 impl View<'_> {
-    /// SLOTSRANGE: those slots of the range that are this shard's, each with `metrics`.
+    /// SLOTSRANGE: this shard's slots in the range, each with `metrics`.
     pub fn slot_range(
         &self,
         range: RangeInclusive<Slot>,
@@ -74,7 +74,7 @@ impl View<'_> {
         Tree::Array(entries.collect())
     }
 
-    /// ORDERBY: at most `limit` of this shard's slots; those that are equal in the order of their numbers.
+    /// ORDERBY: at most `limit` of this shard's slots. The slot number breaks ties.
     pub fn slots_by(
         &self,
         by: Metric,
@@ -96,7 +96,7 @@ impl View<'_> {
         Tree::Array(entries.collect())
     }
 
-    /// A replica shows those of its primary.
+    /// Returns the slots of this node's shard, also on a replica.
     fn my_slots(&self) -> impl Iterator<Item = Slot> {
         let shards = self.topology.shards();
         let mine = self.my_shard().and_then(|shard| shards.get(&shard));

@@ -1,13 +1,13 @@
-//! A reply before it is written in one of the protocol's versions.
+//! Replies that are independent of the RESP version.
 
-/// See the module.
+/// A reply that has not been encoded yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tree {
     Integer(u64),
     Bulk(String),
     Nil,
     Array(Vec<Tree>),
-    /// Pairs one after another where the protocol has no maps.
+    /// Encoded as a flat array in RESP2.
     Map(Vec<(&'static str, Tree)>),
 }
 

@@ -1,21 +1,21 @@
-//! Doubles as text: Grisu2 (Florian Loitsch, "Printing floating-point numbers quickly and accurately with integers",
-//! 2010), with the table of powers that Redis's fpconv has.
+//! Formats doubles with Grisu2 (Florian Loitsch, "Printing floating-point numbers quickly and accurately with
+//! integers", 2010), using the power table of Redis's fpconv.
 //!
-//! The digits always read back the same. In one case of a thousand they are not the fewest; a printer that finds the
-//! fewest would not answer what Redis answers.
+//! The output always round-trips. About one result in a thousand is not the shortest possible; an optimal algorithm
+//! would differ from Redis there.
 
 use super::Itoa;
 
-/// Most digits of a double.
+/// Maximum number of significant digits.
 const DIGITS_MAX: usize = 18;
 
-/// Redis prints whole numbers up to here, both ways, digit by digit.
+/// Redis formats integral doubles up to this magnitude (2^62) as integers.
 const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
 
 /// The bit that a normal double does not store.
 const HIDDEN_BIT: u64 = 1 << 52;
 
-/// The exponents between which a scaled number must lie, so that its whole part has ten digits at most.
+/// The target exponent range after scaling, which limits the integer part to ten digits.
 const SCALED_EXPONENTS: std::ops::RangeInclusive<i32> = -60..=-32;
 
 /// The first power of ten of [`POWERS`], and the step from one to the next.
@@ -31,7 +31,7 @@ pub fn write_double(out: &mut Vec<u8>, x: f64) {
     }
 }
 
-/// Appends `x` as fpconv prints it, whole numbers too: what Redis's fingerprints of sorted sets are made of.
+/// Appends `x` in fpconv's format, even if it is integral. Redis's digests of sorted sets use this form.
 pub fn write_shortest(out: &mut Vec<u8>, x: f64) {
     if x.is_nan() {
         out.extend_from_slice(b"nan");
@@ -48,7 +48,7 @@ pub fn write_shortest(out: &mut Vec<u8>, x: f64) {
     }
 }
 
-/// Appends `x` with 17 digits, as C's `%.17g` prints it: what ZSCAN says of a large sorted set.
+/// Appends `x` like C's `%.17g`, as ZSCAN does for large sorted sets.
 pub fn write_double_in_full(out: &mut Vec<u8>, x: f64) {
     if !x.is_finite() {
         return write_double(out, x);
@@ -60,7 +60,7 @@ pub fn write_double_in_full(out: &mut Vec<u8>, x: f64) {
     lay_out_in_full(out, x.is_sign_negative(), &digits, exponent);
 }
 
-/// Writes 17 digits as C's `%.17g` does; the first stands for ten to `exponent`.
+/// Formats 17 digits like C's `%.17g`. The first digit has the weight `10^exponent`.
 pub(super) fn lay_out_in_full(out: &mut Vec<u8>, is_negative: bool, digits: &str, exponent: i32) {
     let digits = match digits.trim_end_matches('0') {
         "" => "0",
@@ -93,7 +93,7 @@ pub(super) fn lay_out_in_full(out: &mut Vec<u8>, is_negative: bool, digits: &str
     }
 }
 
-/// Writes `digits` times ten to `power`. The choice between plain and exponent form is fpconv's.
+/// Formats `digits * 10^power`, choosing plain or scientific notation as fpconv does.
 fn lay_out(out: &mut Vec<u8>, digits: &[u8], power: i32, is_negative: bool) {
     let count = digits.len() as i32;
     let exponent = power + count - 1;
@@ -124,7 +124,7 @@ fn lay_out(out: &mut Vec<u8>, digits: &[u8], power: i32, is_negative: bool) {
     }
 }
 
-/// The digits of a number, to be multiplied by ten to `power`.
+/// Decimal digits, to be multiplied by `10^power`.
 struct Digits {
     bytes: [u8; DIGITS_MAX],
     count: usize,
@@ -139,7 +139,7 @@ pub(super) struct Scaled {
 }
 
 impl Scaled {
-    /// The exact parts of a positive double.
+    /// Decomposes a positive double exactly.
     pub(super) fn of(x: f64) -> Self {
         let bits = x.to_bits();
         let fraction = bits & (HIDDEN_BIT - 1);
@@ -155,7 +155,7 @@ impl Scaled {
         }
     }
 
-    /// The same number with its highest bit set.
+    /// Shifts the fraction so that its highest bit is set.
     fn normalized(self) -> Self {
         let shift = self.fraction.leading_zeros();
         Scaled {
@@ -164,7 +164,7 @@ impl Scaled {
         }
     }
 
-    /// Half way to the doubles above and below; the exponents of both are the same.
+    /// Returns the midpoints to the next higher and lower doubles, with a common exponent.
     fn neighbours(self) -> (Scaled, Scaled) {
         let upper = Scaled {
             fraction: (self.fraction << 1) + 1,
@@ -181,7 +181,7 @@ impl Scaled {
         (upper, lower)
     }
 
-    /// The upper half of the product, rounded.
+    /// Multiplies, keeping the rounded upper 64 bits.
     fn times(self, other: Scaled) -> Scaled {
         let product = u128::from(self.fraction) * u128::from(other.fraction);
         Scaled {
@@ -213,13 +213,13 @@ fn power_for(exponent: i32) -> (Scaled, i32) {
 }
 
 impl Digits {
-    /// The digits of a positive number.
+    /// Generates the digits of a positive number.
     fn of(x: f64) -> Self {
         let exact = Scaled::of(x);
         let (upper, lower) = exact.neighbours();
         let (power, logarithm) = power_for(upper.exponent);
         let number = exact.normalized().times(power);
-        // One unit inwards, because the products are rounded.
+        // Narrow the interval by one unit on each side, because the products are rounded.
         let upper_fraction = upper.times(power).fraction - 1;
         let lower_fraction = lower.times(power).fraction + 1;
         let mut digits = Digits {
@@ -240,8 +240,8 @@ impl Digits {
         &self.bytes[..self.count]
     }
 
-    /// Digits of `upper / 2^point`, until they name a number at most `delta` below it; then down towards the number
-    /// itself, which lies `distance` below.
+    /// Generates digits of `upper / 2^point` until the remainder is within `delta`, then rounds towards the exact
+    /// value, which is `distance` below `upper`.
     fn generate(&mut self, upper: u64, point: u32, mut delta: u64, distance: u64) {
         let one = 1_u64 << point;
         let (mut whole, mut part) = (upper >> point, upper & (one - 1));
@@ -270,7 +270,7 @@ impl Digits {
         }
     }
 
-    /// Leading zeros are no digits.
+    /// Appends a digit, skipping leading zeros.
     fn push(&mut self, digit: u64) {
         if digit > 0 || self.count > 0 {
             self.bytes[self.count] = b'0' + digit as u8;
@@ -278,7 +278,7 @@ impl Digits {
         }
     }
 
-    /// Lowers the last digit as long as that comes nearer to the number.
+    /// Decrements the last digit while that moves closer to the exact value.
     fn approach(&mut self, delta: u64, mut rest: u64, step: u64, distance: u64) {
         while rest < distance
             && delta - rest >= step
@@ -347,7 +347,7 @@ mod tests {
             (1.5e19, "1.5e+19"),
             (1.234_567_890_123_456_7e19, "12345678901234567000"),
             (1e300, "1e+300"),
-            // Not the fewest digits, as in Redis.
+            // Not the shortest form, as in Redis.
             (5.71e21, "5710000000000001000000"),
             (1.5e-7, "1.5e-7"),
             (0.000_001_5, "1.5e-6"),

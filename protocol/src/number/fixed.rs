@@ -1,12 +1,11 @@
-//! Numbers with four decimals, as distances are told.
+//! Fixed-point formatting with four decimals, as used for geo distances.
 
 use super::Itoa;
 
-/// How many of the last decimal make one.
+/// Scale factor for four decimals.
 const PARTS: u64 = 10_000;
 
-/// Appends `x` with four decimals, rounded to the nearest, of two to the even one. What 64 bits cannot count in ten-thousandths is
-/// the last number that they can.
+/// Appends `x` with four decimals, rounding ties to even. Saturates if the scaled value exceeds an `i64`.
 pub fn write_fixed(out: &mut Vec<u8>, x: f64) {
     let parts = (x * PARTS as f64).round_ties_even() as i64;
     if parts < 0 {
@@ -15,7 +14,7 @@ pub fn write_fixed(out: &mut Vec<u8>, x: f64) {
     let (whole, rest) = (parts.unsigned_abs() / PARTS, parts.unsigned_abs() % PARTS);
     out.extend_from_slice(Itoa::new().format(whole).as_bytes());
     out.push(b'.');
-    // The digit in front keeps the zeros with which the decimals may begin.
+    // Adding `SCALE` pads the decimals with leading zeros; the extra digit is dropped.
     let mut digits = Itoa::new();
     out.extend_from_slice(&digits.format(PARTS + rest).as_bytes()[1..]);
 }

@@ -1,4 +1,4 @@
-//! The arithmetic of INCRBYFLOAT, HINCRBYFLOAT and of timeouts: that of x86's 80-bit `long double`, bit by bit.
+//! Bit-exact emulation of x86's 80-bit `long double`, for INCRBYFLOAT, HINCRBYFLOAT and timeouts.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -8,18 +8,18 @@ use num_bigint::BigUint;
 use super::double::{Scaled, lay_out_in_full};
 use super::{is_hex, is_infinity, split_sign};
 
-/// Longest text that is read as a long double, bytes (Redis's `MAX_LONG_DOUBLE_CHARS`).
+/// Input length limit in bytes (Redis's `MAX_LONG_DOUBLE_CHARS`).
 const LONG_DOUBLE_CHARS: usize = 5 * 1024;
 /// Bits of mantissa of x86's extended precision.
 const MANTISSA_BITS: u64 = 64;
 /// Exponent of the last mantissa bit of the largest finite long double, and of the smallest normal one.
 const EXPONENT_MAX: i64 = 16383 - 63;
 const EXPONENT_MIN: i64 = -16382 - 63;
-/// Decimals of INCRBYFLOAT.
+/// Decimal places in INCRBYFLOAT replies.
 const DECIMALS: u32 = 17;
-/// Digits that tell all doubles apart.
+/// Significant digits needed to distinguish all doubles.
 const DIGITS: i32 = 17;
-/// Numbers of so many digits, and powers of five up to this, fit into 64 bits.
+/// Fast path limits: the most digits, and the highest power of five, that fit in 64 bits.
 const QUICK_DIGITS: usize = 19;
 const QUICK_POWER: usize = 27;
 
@@ -27,12 +27,12 @@ const QUICK_POWER: usize = 27;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LongDouble {
     negative: bool,
-    /// The highest bit is set, but for zero and for the smallest numbers.
+    /// The highest bit is set, except for zero and subnormals.
     mantissa: u64,
     exponent: i64,
 }
 
-/// Why a text is no [`LongDouble`], or a sum is none.
+/// The error for a value that is not finite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Infinite;
 
@@ -43,20 +43,20 @@ impl LongDouble {
         mantissa: 0,
         exponent: 0,
     };
-    /// The largest finite one.
+    /// The largest finite value.
     pub const MAX: Self = LongDouble {
         negative: false,
         mantissa: u64::MAX,
         exponent: EXPONENT_MAX,
     };
-    /// The lowest finite one.
+    /// The most negative finite value.
     pub const MIN: Self = LongDouble {
         negative: true,
         ..Self::MAX
     };
 
-    /// Reads a number as `strtold` does; none if it is no number, has blanks around it, or is infinite
-    /// or too small.
+    /// Parses like `strtold`. Returns `None` for invalid syntax, surrounding whitespace, infinity, overflow or
+    /// underflow.
     pub fn parse(text: &[u8]) -> Option<Self> {
         if text.len() >= LONG_DOUBLE_CHARS {
             return None;
@@ -75,7 +75,7 @@ impl LongDouble {
         (is_zero || number.mantissa != 0).then_some(number)
     }
 
-    /// A number of few digits without an exponent, as most are; none if it must be looked at more closely.
+    /// Fast path for short decimals without an exponent. Returns `None` if the general parser is needed.
     fn parse_short(negative: bool, body: &[u8]) -> Option<Self> {
         if body.len() > QUICK_DIGITS + 1 {
             return None;
@@ -100,7 +100,7 @@ impl LongDouble {
         if number == 0 {
             return Some(Self::ZERO);
         }
-        // Ten to `decimals` is this times two to the same power.
+        // 10^decimals = 5^decimals * 2^decimals.
         let fives = 5_u128.pow(decimals as u32);
         let shift = number.leading_zeros() + u64::BITS;
         let scaled = u128::from(number) << shift;
@@ -114,10 +114,10 @@ impl LongDouble {
         is_infinity(split_sign(text).1)
     }
 
-    /// The rounded sum; an error if it is too large.
+    /// Returns the rounded sum.
     ///
     /// # Errors
-    /// When the sum is not finite.
+    /// The sum is not finite.
     pub fn plus(self, other: Self) -> Result<Self, Infinite> {
         let exponent = self.exponent.min(other.exponent);
         let distance = self.exponent.max(other.exponent) - exponent;
@@ -145,10 +145,10 @@ impl LongDouble {
         }
     }
 
-    /// The rounded difference; an error if it is too large.
+    /// Returns the rounded difference.
     ///
     /// # Errors
-    /// When the difference is not finite.
+    /// The difference is not finite.
     pub fn minus(self, other: Self) -> Result<Self, Infinite> {
         self.plus(LongDouble {
             negative: !other.negative,
@@ -156,7 +156,7 @@ impl LongDouble {
         })
     }
 
-    /// The number's place among all: the exponent above the mantissa, as the processor keeps them.
+    /// Returns an integer with the same ordering: the exponent above the mantissa, as in the hardware format.
     fn rank(self) -> i128 {
         let magnitude = match self.mantissa {
             0 => 0,
@@ -165,7 +165,7 @@ impl LongDouble {
         if self.negative { -magnitude } else { magnitude }
     }
 
-    /// A thousand times the number, rounded up to a whole one; the nearest that 64 bits hold if it is too large.
+    /// Returns `ceil(self * 1000)`, saturating at the limits of `i64`.
     pub fn thousandths(self) -> i64 {
         let limit = if self.negative { i64::MIN } else { i64::MAX };
         let (thousand, one) = (BigUint::from(1000_u16), BigUint::from(1_u8));
@@ -189,7 +189,7 @@ impl LongDouble {
         i64::try_from(up).unwrap_or(limit)
     }
 
-    /// The number without its decimals, if 64 bits hold it.
+    /// Truncates towards zero. Returns `None` on overflow.
     pub fn to_i64(self) -> Option<i64> {
         let whole = match u32::try_from(-self.exponent) {
             Ok(shift) => self.mantissa.checked_shr(shift).unwrap_or(0),
@@ -207,7 +207,7 @@ impl LongDouble {
         if self.mantissa == 0 {
             return lay_out_in_full(out, false, "0", 0);
         }
-        // The power of ten below the number, or the one below that.
+        // Estimate the decimal exponent; it may be one too low.
         let bits = (self.exponent + i64::from(self.mantissa.ilog2())) as f64;
         let mut power = (bits * std::f64::consts::LOG10_2).floor() as i32;
         let mut digits = self.rounded_above(power - DIGITS + 1).to_string();
@@ -218,7 +218,7 @@ impl LongDouble {
         lay_out_in_full(out, self.negative, &digits, power);
     }
 
-    /// The number divided by a power of ten, rounded to the nearest whole one, ties to even.
+    /// Divides by `10^power` and rounds to the nearest integer, ties to even.
     fn rounded_above(self, power: i32) -> BigUint {
         let ten = BigUint::from(10_u8).pow(power.unsigned_abs());
         let two = BigUint::from(1_u8) << self.exponent.unsigned_abs();
@@ -240,7 +240,8 @@ impl LongDouble {
         }
     }
 
-    /// The nearest to `number * 2^exponent`, or to a little more than that if it is inexact.
+    /// Rounds `number * 2^exponent` to the nearest value. `is_inexact` is the sticky bit: the true value is slightly
+    /// larger.
     fn nearest(
         negative: bool,
         number: u128,
@@ -250,7 +251,7 @@ impl LongDouble {
         if number == 0 {
             return Ok(Self::ZERO);
         }
-        // Highest bit first; below it are at least as many as the mantissa has.
+        // Normalize, which leaves at least 64 bits to round off.
         let shift = number.leading_zeros();
         let (number, mut exponent) = (number << shift, exponent - i64::from(shift));
         let surplus = i64::from(u64::BITS).max(EXPONENT_MIN - exponent);
@@ -276,7 +277,7 @@ impl LongDouble {
         })
     }
 
-    /// The nearest `numerator / denominator * 2^exponent`.
+    /// Rounds `numerator / denominator * 2^exponent` to the nearest value.
     fn round(
         negative: bool,
         numerator: BigUint,
@@ -286,7 +287,7 @@ impl LongDouble {
         if numerator == BigUint::ZERO {
             return Ok(Self::ZERO);
         }
-        // Scale so that the quotient has one bit more than the mantissa, or fewer where the number is very small.
+        // Scale so that the quotient has guard bits beyond the mantissa, which is shorter for subnormals.
         let excess = numerator.bits() as i64 - denominator.bits() as i64;
         let mut shift = MANTISSA_BITS as i64 + 2 - excess;
         shift = shift.min(exponent - EXPONENT_MIN + 2);
@@ -346,7 +347,7 @@ impl From<i64> for LongDouble {
 impl TryFrom<f64> for LongDouble {
     type Error = Infinite;
 
-    /// Every finite double is one.
+    /// Converts a finite double exactly.
     fn try_from(number: f64) -> Result<Self, Infinite> {
         if !number.is_finite() {
             return Err(Infinite);
@@ -394,7 +395,7 @@ impl fmt::Display for LongDouble {
     }
 }
 
-/// Digits with at most one point and an optional exponent, as `(numerator, denominator, power of two)`.
+/// Parses a decimal with an optional point and exponent into `(numerator, denominator, binary exponent)`.
 fn parse_decimal(body: &[u8]) -> Option<(BigUint, BigUint, i64)> {
     let e = body
         .iter()
@@ -418,7 +419,7 @@ fn parse_decimal(body: &[u8]) -> Option<(BigUint, BigUint, i64)> {
     })
 }
 
-/// Hexadecimal digits with at most one point and an optional binary exponent.
+/// Parses hexadecimal digits with an optional point and binary exponent.
 fn parse_hex(body: &[u8]) -> Option<(BigUint, BigUint, i64)> {
     let p = body
         .iter()
@@ -435,7 +436,7 @@ fn parse_hex(body: &[u8]) -> Option<(BigUint, BigUint, i64)> {
     Some((number, BigUint::from(1_u8), exponent))
 }
 
-/// The double nearest to a hexadecimal number: infinite if that is too large, zero if it is too small. None if it is no number.
+/// Parses a hexadecimal float to the nearest double, saturating to infinity or zero. Returns `None` for invalid syntax.
 pub(super) fn parse_hex_double(body: &[u8]) -> Option<f64> {
     let (number, _, exponent) = parse_hex(body)?;
     if number == BigUint::ZERO {
@@ -455,7 +456,7 @@ pub(super) fn parse_hex_double(body: &[u8]) -> Option<f64> {
     Some(mantissa * 2_f64.powi(half) * 2_f64.powi(rest))
 }
 
-/// `number / 2^shift`, rounded to the nearest whole number, ties to even.
+/// Returns `number / 2^shift`, rounded to the nearest integer, ties to even.
 fn shifted_to_nearest(number: BigUint, shift: u64) -> BigUint {
     let Some(below) = shift.checked_sub(1) else {
         return number;
@@ -470,7 +471,7 @@ fn shifted_to_nearest(number: BigUint, shift: u64) -> BigUint {
     }
 }
 
-/// Takes the point out; the number of digits behind it.
+/// Returns the digits without the point, and the number of fractional digits.
 fn point(body: &[u8], is_digit: impl Fn(&u8) -> bool) -> Option<(Vec<u8>, i64)> {
     let point = body.iter().position(|byte| *byte == b'.');
     let digits: Vec<u8> = body

@@ -1,8 +1,8 @@
-//! Numbers as Redis reads and prints them; parsed and printed here and nowhere else.
+//! All Redis-compatible number parsing and formatting.
 //!
-//! Doubles are printed as Redis 7.2 and later do: whole numbers up to 2^62 digit by digit, others as Grisu2 finds them.
-//! The arithmetic of INCRBYFLOAT and HINCRBYFLOAT is that of x86's 80-bit `long double`, which [`LongDouble`] follows bit
-//! by bit: 64 bits of mantissa, round to nearest, ties to even; 17 decimals when printed.
+//! Doubles are formatted as in Redis 7.2 and later: integers up to 2^62 exactly, other values with Grisu2. INCRBYFLOAT
+//! and HINCRBYFLOAT use x86's 80-bit `long double`, which [`LongDouble`] emulates bit for bit: a 64-bit mantissa, round
+//! to nearest with ties to even, and 17 decimals in output.
 
 mod double;
 mod fixed;
@@ -15,7 +15,7 @@ pub use self::fixed::write_fixed;
 pub use self::long_double::{Infinite, LongDouble};
 use crate::before_nul;
 
-/// A canonical decimal `i64`: no plus sign, no leading zeros, no spaces, no `-0` (Redis's `string2ll`).
+/// Parses a canonical decimal `i64` like Redis's `string2ll`: no plus sign, leading zeros, spaces or `-0`.
 #[inline]
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
@@ -37,8 +37,8 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// A `u64` as C's `strtoull` reads it: it takes blanks and zeros before the digits, and a sign. A canonical negative number is
-/// none, as in Redis. A NUL ends the text.
+/// Parses a `u64` like C's `strtoull`, accepting leading whitespace, a sign and leading zeros, and stopping at a NUL.
+/// Canonical negative numbers are rejected, as in Redis.
 pub fn parse_u64(text: &[u8]) -> Option<u64> {
     let text = before_nul(text);
     if let Some(number) = parse_i64(text) {
@@ -54,8 +54,8 @@ pub fn parse_u64(text: &[u8]) -> Option<u64> {
     })
 }
 
-/// A double as Redis's `string2d` reads it: decimal or hexadecimal, `inf` in all spellings; no blanks, no NaN, nothing that
-/// is too large or too small for a double.
+/// Parses a decimal, hexadecimal or infinite double like Redis's `string2d`. Rejects whitespace, NaN, overflow and
+/// underflow.
 pub fn parse_double(text: &[u8]) -> Option<f64> {
     let value = read_double(text)?;
     let (_, body) = split_sign(text);
@@ -64,8 +64,8 @@ pub fn parse_double(text: &[u8]) -> Option<f64> {
     (!is_out_of_range).then_some(value)
 }
 
-/// A bound of a range of scores as C's `strtod` reads it: blanks before the number do not matter, nothing is zero, and what
-/// is out of range is infinite or zero. A NUL ends the text. No NaN.
+/// Parses a score range bound like C's `strtod`: leading whitespace is skipped, an empty string is zero, and
+/// out-of-range values become infinity or zero. Stops at a NUL and rejects NaN.
 pub fn parse_bound(text: &[u8]) -> Option<f64> {
     let text = before_nul(text);
     if text.is_empty() {
@@ -76,7 +76,7 @@ pub fn parse_bound(text: &[u8]) -> Option<f64> {
     read_double(&text[start..])
 }
 
-/// Infinite or zero if it is out of range; no NaN.
+/// Parses a double, saturating to infinity or zero. Rejects NaN.
 fn read_double(text: &[u8]) -> Option<f64> {
     let (negative, body) = split_sign(text);
     if is_hex(body) {
@@ -103,7 +103,7 @@ fn is_hex(body: &[u8]) -> bool {
     matches!(body, [b'0', b'x' | b'X', _, ..])
 }
 
-/// Whether a number that was read has no digit but zeros before its exponent.
+/// Returns whether all mantissa digits of a valid number are zero.
 fn is_zero(body: &[u8]) -> bool {
     let (mantissa, exponent_mark) = match is_hex(body) {
         true => (&body[2..], b'p'),

@@ -1,4 +1,4 @@
-//! When silence is too long.
+//! Tests the adaptive timeout.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Primaries that are about to end.
+//! Tests the handover before shutdown.
 
 use std::sync::Arc;
 
@@ -8,10 +8,9 @@ use super::quiet;
 use super::world::World;
 use crate::topology::{AckMode, Change, InSync, Topology};
 
-/// How long the operator would wait.
 const PATIENCE_MS: u64 = 10_000;
 
-/// Has the host leave; how long that took, and what came of it.
+/// Starts a shutdown handover and returns its duration and outcome.
 fn departed(world: &mut World, number: usize, patience_ms: u64) -> (u64, Departed) {
     world.depart(number, patience_ms);
     let took = world.until(patience_ms + 1000, |world| {
@@ -55,7 +54,7 @@ fn the_place_is_offered_by_priority_and_never_to_who_must_not_lead() {
     assert!(world.primary(0) == 0 && world.acts(0).is_some());
 }
 
-/// The log says who has all that the first shard has acknowledged.
+/// Commits an in-sync set for the first shard.
 fn set_in_sync(world: &mut World, numbers: &[usize]) {
     let mut topology = Topology::clone(&world.topology());
     let led = &topology.shards()[&shard(0)];

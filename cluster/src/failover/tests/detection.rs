@@ -1,4 +1,4 @@
-//! Whom a node hears, and when it says so.
+//! Tests failure detection.
 
 use super::super::*;
 use super::plan::node;
@@ -8,7 +8,7 @@ use crate::frame::{Body, Frame, VERSION};
 use crate::id::ClusterId;
 use crate::record::Generation;
 
-/// What the host says of another.
+/// Returns the verdict of host `observer` on host `subject`.
 fn verdict(world: &World, by: usize, of: usize) -> Verdict {
     let verdict = world.hosts[by].verdicts.get(&node(of));
     verdict.copied().unwrap_or_default()
@@ -112,7 +112,7 @@ fn one_voter_suspects_and_a_majority_decides() {
     assert!(world.hosts[0].failover.hears_majority() && !world.hosts[2].failover.hears_majority());
 }
 
-/// Nobody pings the replicas of other shards; they ping the voters.
+/// Replicas are not pinged from other shards; they ping the voters.
 #[test]
 fn all_learn_of_a_replica_what_the_voters_know() {
     let mut world = quiet(&[2, 2, 2], 0);

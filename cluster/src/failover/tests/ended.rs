@@ -1,11 +1,11 @@
-//! What is made of a process that is known to have ended.
+//! Tests fast failover after a process has exited.
 
 use super::super::*;
 use super::plan::{node, shard};
 use super::quiet;
 use super::world::World;
 
-/// One that leads the log is none of those who end here.
+/// Returns a cluster whose Raft leader is the last host, which these tests never stop.
 fn world(shards: &[usize], witnesses: usize) -> World {
     let mut world = quiet(shards, witnesses);
     world.leader = Some(world.hosts.len() - 1);
@@ -52,11 +52,11 @@ fn a_voter_that_knows_it_promises_and_one_that_does_not_waits_for_the_lease() {
     assert!((350..=700).contains(&took), "{took}");
 }
 
-/// Whoever has not come to the end of the stream may have more than it says.
+/// A replica whose link is still up may have more data than it has reported.
 #[test]
 fn a_successor_is_chosen_when_all_have_what_the_host_has_sent() {
     let mut world = world(&[3], 1);
-    // It says nothing new.
+    // Stop the simulation from updating this host's dataset state.
     world.hosts[2].is_reading = true;
     let mut own = world.hosts[2].own;
     own.is_linked = true;

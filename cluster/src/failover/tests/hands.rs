@@ -1,11 +1,11 @@
-//! What is done to the nodes, and waited for.
+//! Fault injection and operator commands for the simulated cluster.
 
 use super::super::*;
 use super::plan::node;
 use super::world::{ABORTS, ASKS, Happening, World};
 
 impl World {
-    /// Starts a host, with what it had on its disk.
+    /// Starts a host from its persisted state.
     pub(super) fn start(&mut self, number: usize) {
         let settings = self.settings();
         let true_ms = self.now;
@@ -56,7 +56,7 @@ impl World {
         }
     }
 
-    /// The same, and all whom it was linked to know at once that it was the process, not the link.
+    /// Kills a host and notifies its connected peers that the process has exited.
     pub(super) fn end(&mut self, number: usize) {
         let was_alive = self.hosts[number].is_alive;
         self.kill(number);
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// The link to `other` is up or down, as `number` sees it.
+    /// Notifies host `number` that its link to `other` is up or down.
     pub(super) fn link(&mut self, number: usize, other: usize, is_up: bool) {
         let node = self.hosts[other].node;
         let event = match is_up {
@@ -101,7 +101,7 @@ impl World {
         self.plan(at, Happening::Deliver { to: number, event });
     }
 
-    /// Cuts all that goes from one to the other.
+    /// Drops all messages in one direction.
     pub(super) fn cut(&mut self, from: usize, to: usize) {
         self.cuts.insert((from, to));
     }
@@ -134,13 +134,13 @@ impl World {
         self.tell(number, Event::Abort { client: ABORTS });
     }
 
-    /// The host wants to end, but for the end itself.
+    /// Starts the shutdown handover without stopping the host.
     pub(super) fn depart(&mut self, number: usize, patience_ms: u64) {
         self.hosts[number].departed = None;
         self.tell(number, Event::Depart { patience_ms });
     }
 
-    /// Only these vote, all know.
+    /// Sets the voters on all hosts.
     pub(super) fn set_voters(&mut self, numbers: &[usize]) {
         self.voter_sets = VoterSets::settled(numbers.iter().map(|&number| node(number)));
         for number in 0..self.hosts.len() {
@@ -149,13 +149,13 @@ impl World {
         }
     }
 
-    /// Both directions.
+    /// Drops all messages between two hosts, in both directions.
     pub(super) fn separate(&mut self, one: usize, other: usize) {
         self.cut(one, other);
         self.cut(other, one);
     }
 
-    /// Plays until something is true; the milliseconds that it took.
+    /// Runs until the condition holds and returns the elapsed milliseconds.
     #[track_caller]
     pub(super) fn until(&mut self, at_most: u64, is_true: impl Fn(&World) -> bool) -> u64 {
         let from = self.now;
@@ -167,7 +167,7 @@ impl World {
         self.now - from
     }
 
-    /// The host ends, and starts without its data.
+    /// Restarts the host without its data.
     pub(super) fn lose_data(&mut self, number: usize) {
         self.kill(number);
         let own = &mut self.hosts[number].own;

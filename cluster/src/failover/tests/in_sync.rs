@@ -1,4 +1,4 @@
-//! Whom a primary waits for, and what it has the log say of that.
+//! Tests which replicas a primary waits for and which in-sync sets it proposes.
 
 mod lost_data;
 
@@ -6,16 +6,16 @@ use super::super::*;
 use super::plan::{Plan, found, node, shard};
 use crate::topology::{AckMode, Applied, InSync};
 
-/// A primary, node 0, with two replicas; the log takes what it proposes when the test says so.
+/// A primary (node 0) with two replicas. Proposals are committed only when the test calls `commit`.
 struct Stage {
     now: u64,
     failover: Failover,
     topology: Topology,
     settings: Settings,
-    /// How far each node is; node 0 leads.
+    /// The replication offset of each node.
     offsets: [u64; 3],
     is_linked: [bool; 3],
-    /// Ended leaderships and whom replies wait for, in their order.
+    /// The reply gate effects emitted so far, in order.
     said: Vec<Said>,
     proposed: Vec<Change>,
 }
@@ -39,7 +39,7 @@ fn own(is_whole: bool) -> Own {
     }
 }
 
-/// An answer that extends no lease.
+/// Builds a pong that extends no lease.
 fn pong(answers: Beat, report: Report) -> Message {
     Message::Pong(Pong {
         answers,
@@ -75,7 +75,7 @@ impl Stage {
         stage
     }
 
-    /// It has read its files, and lacks nothing of what it has confirmed or all.
+    /// Reports that the node has loaded its files.
     fn own(&mut self, is_whole: bool) {
         self.tell(Event::Own(own(is_whole)));
     }
@@ -98,7 +98,7 @@ impl Stage {
         }
     }
 
-    /// The process is another one, that knows nothing of what was before.
+    /// Restarts the node, losing its in-memory state.
     fn start_again(&mut self, settings: Settings) {
         self.failover = Failover::new(node(0), 2, settings, self.clock());
     }
@@ -127,7 +127,7 @@ impl Stage {
         self.publish_as(true);
     }
 
-    /// Whether what the node has applied is all that was decided, as far as it knows.
+    /// Publishes the topology; `is_current` is whether the node knows that it is up to date.
     fn publish_as(&mut self, is_current: bool) {
         self.tell(Event::Changed(LogView {
             topology: Arc::new(self.topology.clone()),
@@ -143,7 +143,7 @@ impl Stage {
         self.tell(Event::Configure(settings));
     }
 
-    /// A tick, at which those who are linked are heard.
+    /// Advances one tick, in which the linked replicas send pongs.
     fn tick(&mut self) {
         self.now += 25;
         for number in 1..3 {
@@ -174,7 +174,7 @@ impl Stage {
         }
     }
 
-    /// The log takes what was proposed.
+    /// Commits the pending proposals.
     fn decide(&mut self) -> Vec<Result<Applied, Refusal>> {
         let proposed = std::mem::take(&mut self.proposed);
         let outcomes = proposed.iter().map(|change| self.topology.apply(change));
@@ -184,7 +184,7 @@ impl Stage {
         outcomes
     }
 
-    /// Until nobody wants anything any more.
+    /// Ticks and commits until no proposals remain.
     fn settle(&mut self) {
         for _ in 0..20 {
             self.tick();
@@ -229,7 +229,7 @@ fn a_replica_is_waited_for_before_it_is_in_sync() {
     stage.said.clear();
     stage.tick();
     assert_eq!(stage.said, [Said::Awaits(vec![1])]);
-    // What may have left without it ends at 300.
+    // Writes up to offset 300 may have been acknowledged without the replica.
     stage.offsets[0] = 300;
     stage.tick();
     (stage.offsets[0], stage.offsets[1]) = (400, 299);
@@ -258,7 +258,7 @@ fn a_replica_that_does_not_come_up_is_waited_for_no_longer() {
     stage.run(1100);
     assert_eq!(stage.said[1], Said::Awaits(vec![1]));
     assert_eq!(stage.proposed, []);
-    // It has a rest before it is tried again.
+    // The next attempt comes after a backoff.
     stage.run(2000);
     assert_eq!(stage.said.len(), 2);
     stage.run(1500);
@@ -329,7 +329,7 @@ fn whoever_was_proposed_is_waited_for_until_the_log_has_gone_on() {
     assert_eq!(stage.said, [], "the log may still take what was proposed");
     let again = std::mem::take(&mut stage.proposed);
     assert!(again.iter().all(|change| *change == lost[0]), "{again:?}");
-    // Whatever else changes the shard ends that.
+    // Any other change to the shard invalidates the proposal.
     let bump = Change::BumpEpoch { node: node(0) };
     let before = stage.topology.shards()[&shard(0)].epoch;
     stage.topology.apply(&bump).expect("an epoch");
@@ -405,7 +405,7 @@ fn a_mode_becomes_weaker_only_if_its_primary_is_told() {
         (stage.mode(), stage.in_sync()),
         (AckMode::Durable, vec![1, 2])
     );
-    // A node that was started with another one takes over.
+    // Starting with async configured does not downgrade the shard.
     stage.start_again(weak);
     stage.own(true);
     stage.publish();
@@ -437,7 +437,7 @@ fn a_primary_that_starts_again_waits_for_everybody_until_the_log_has_its_word() 
     assert!(stage.topology.apply(&before[0]).is_err());
 }
 
-/// What the log says next of the shard.
+/// Applies a `SetInSync` with the given mode and no replicas.
 fn say(stage: &mut Stage, mode: AckMode) {
     let led = &stage.topology.shards()[&shard(0)];
     let said = InSync {
@@ -457,7 +457,7 @@ fn a_primary_that_does_not_know_what_was_decided_waits_for_everybody_whatever_it
     let latest = stage.topology.clone();
     stage.start_again(stage.settings);
     stage.own(true);
-    // It reads what it had applied, and then the next entry: there are more, as far as it can tell.
+    // The node replays its log without knowing whether more entries follow.
     say(&mut stage, AckMode::Async);
     stage.publish_as(false);
     say(&mut stage, AckMode::Durable);
@@ -466,7 +466,7 @@ fn a_primary_that_does_not_know_what_was_decided_waits_for_everybody_whatever_it
     assert_eq!(stage.said.last(), Some(&everybody));
     stage.run(500);
     assert_eq!(stage.said.last(), Some(&everybody));
-    // Once it is current it believes what it reads, when the log has its word.
+    // Once it is current and its new proposal is committed, it trusts the in-sync set.
     stage.topology = latest;
     stage.is_linked[2] = false;
     stage.publish();
@@ -496,7 +496,7 @@ fn a_primary_that_was_to_promise_less_waits_for_everybody_until_that_is_outdated
     stage.configure(durable);
     stage.run(100);
     assert_eq!(stage.said, [Said::Awaits(vec![1, 2])]);
-    // What it says next outdates what may be on its way.
+    // The next proposal invalidates the one in flight.
     let asked = std::mem::take(&mut stage.proposed);
     stage.run(5000);
     assert_eq!(stage.proposed.len(), 1);

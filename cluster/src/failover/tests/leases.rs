@@ -1,4 +1,4 @@
-//! When a primary may act.
+//! Tests primary leases.
 
 use super::super::*;
 use super::plan::{node, shard};
@@ -110,7 +110,7 @@ fn a_voter_whose_log_may_depose_a_primary_extends_its_lease_no_more() {
     assert!(!host.failover.extends(node(0), &claim, ms));
 }
 
-/// Both have stopped; the one that was the primary starts.
+/// Stops both nodes of a pair and restarts only the primary.
 fn started_alone(policy: TwoNodePolicy, is_whole: bool) -> World {
     let mut world = with_policy(&[2], 0, policy);
     assert_eq!(world.hosts[0].authority, Authority::Until(u64::MAX));
@@ -176,7 +176,7 @@ fn a_primary_goes_on_without_data_that_nobody_has() {
 fn a_primary_that_starts_again_and_reads_its_files_makes_way() {
     for reader in 0..2 {
         let mut world = quiet(&[2], 1);
-        // It may be the leader too.
+        // The primary may also be the Raft leader.
         world.leader = Some([0, 2][reader]);
         world.run(world.now + 2500);
         world.kill(0);
@@ -185,7 +185,7 @@ fn a_primary_that_starts_again_and_reads_its_files_makes_way() {
         world.leader = Some([0, 2][reader]);
         let took = world.until(4000, |world| world.primary(0) == 1);
         assert_eq!(reason(&world, 0), Some(Reason::Recovering));
-        // Who does not know whom it has led before gives itself some time.
+        // A restarted Raft leader has no record of its earlier claim, so it waits for the node timeout.
         assert_eq!(took < 300, reader == 1, "{took}");
         world.until(300, |world| world.acts(1).is_some());
     }

@@ -1,4 +1,4 @@
-//! Replicas for primaries that have lost theirs.
+//! Tests replica migration to orphaned primaries.
 
 use super::super::*;
 use super::plan::{node, shard};
@@ -35,7 +35,7 @@ fn a_primary_that_has_lost_its_replica_gets_one_of_those_who_have_two() {
     let steps = steps.filter(|step| step.stage == Stage::Moves);
     let moves: Vec<(ShardId, NodeId)> = steps.map(|step| (step.shard, step.node)).collect();
     assert_eq!(moves, [(shard(1), node(1))]);
-    // It takes over if it must, and nothing moves when the old one is back.
+    // Nothing moves back when the failed replica returns, and the shard can fail over.
     world.start(4);
     world.run(world.now + 12_000);
     assert_eq!(world.seen.moved, 1);

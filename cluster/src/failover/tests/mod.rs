@@ -17,7 +17,7 @@ use self::plan::Plan;
 use self::world::World;
 use super::TwoNodePolicy;
 
-/// A cluster in which nothing goes wrong by itself.
+/// Returns a settled cluster with no injected faults.
 fn quiet(shards: &[usize], witnesses: usize) -> World {
     with_policy(shards, witnesses, TwoNodePolicy::PrimarySurvives)
 }

@@ -1,5 +1,4 @@
-//! What is around the nodes: the log with its leader, the data that flows from primaries to replicas, and what must be true of
-//! every promotion.
+//! Models of Raft and replication, and the invariants that every promotion must satisfy.
 
 use std::sync::Arc;
 
@@ -7,13 +6,13 @@ use super::super::*;
 use super::world::{Happening, Mutant, World};
 use crate::topology::Kind;
 
-/// A voter that has heard a primary for so long counts as one that hears it: news are on their way for some time.
+/// How long a voter must have reached a primary before the checks count it, to allow for message delays.
 const NEWS_MS: u64 = 300;
-/// How long the log has no leader when the last one is gone.
+/// Duration of a Raft election.
 const ELECTION_MS: u64 = 280;
 
 impl World {
-    /// What happens by itself.
+    /// Advances the Raft and replication models.
     pub(super) fn step(&mut self) {
         self.elect();
         for number in 0..self.hosts.len() {
@@ -51,7 +50,7 @@ impl World {
             if !able.is_empty() {
                 let chosen = self.dice.below(able.len() as u64) as usize;
                 self.leader = Some(able[chosen]);
-                // A change that the new one has not heard of is none.
+                // A voter change that the new leader has not received is lost.
                 let coming = &self.hosts[able[chosen]].voter_sets.coming;
                 if *coming != self.voter_sets.coming {
                     self.voter_sets.coming = self.voter_sets.voters.clone();
@@ -60,7 +59,7 @@ impl World {
         }
     }
 
-    /// A host hears of the log what the leader knows. Whoever was the leader and is cut off does not notice.
+    /// Replicates the leader's log to a host. A partitioned former leader still believes that it is the leader.
     fn inform(&mut self, number: usize) {
         let Some(leader) = self.leader else { return };
         if !self.hosts[number].is_awake() || !self.is_connected(leader, number) {
@@ -76,7 +75,7 @@ impl World {
         }
     }
 
-    /// The voters who come are the voters when a majority of those who go has written down that they come.
+    /// Commits a pending voter change once a majority of the old voters has it.
     fn settle(&mut self) {
         let VoterSets { voters, coming } = &self.voter_sets;
         let has_written = |&&voter: &&NodeId| {
@@ -89,7 +88,7 @@ impl World {
         }
     }
 
-    /// The leader takes a voter in, or lets it go, if that leaves so many at least.
+    /// Proposes adding the host as a voter, or removing it if at least `at_least` voters remain.
     pub(super) fn regroup(&mut self, number: usize, at_least: usize) {
         let VoterSets { voters, coming } = &mut self.voter_sets;
         let node = self.hosts[number].node;
@@ -115,7 +114,7 @@ impl World {
         self.tell(number, Event::Changed(log_view));
     }
 
-    /// A primary that may writes something; a replica copies what its primary has.
+    /// Simulates writes on a serving primary and replication on a replica.
     fn flow(&mut self, number: usize) {
         let host = &self.hosts[number];
         if !host.is_awake() || host.kind == Kind::Witness || host.is_reading {
@@ -126,7 +125,7 @@ impl World {
         match topology.role(host.node) {
             Some(Role::Primary(led)) => {
                 own.is_linked = false;
-                // What a primary has that acts is what there is.
+                // A serving primary's data is complete by definition.
                 own.is_whole |= self.acts(number) == Some(led);
                 if self.acts(number) == Some(led) {
                     own.position.term = topology.shards()[&led].epoch;
@@ -196,7 +195,7 @@ impl World {
         self.plan(at, Happening::Commit { change, deposes });
     }
 
-    /// A replica is to follow another primary.
+    /// Schedules the commit of a replica migration.
     fn propose_move(&mut self, number: usize, change: Change) {
         if self.leader == Some(number) {
             let at = self.now + 1 + self.dice.below(20);
@@ -213,7 +212,7 @@ impl World {
         }
     }
 
-    /// What must be true when the leader proposes a successor.
+    /// Checks the invariants of an automatic failover when it is proposed.
     fn check_decision(&mut self, shard: ShardId, primary: NodeId) {
         let number = self.number_of(primary).expect("a host");
         if self.acts(number) == Some(shard) {
@@ -266,9 +265,9 @@ impl World {
         }
         let [old, new] = [led.primary, candidate].map(|node| self.number_of(node).expect("a host"));
         let (old, new) = (&self.hosts[old], &self.hosts[new]);
-        // Whoever starts without its data between the proposal and this does not act.
+        // A node that restarted without its data after the proposal does not serve.
         let is_whole = old.own.is_whole && new.own.is_whole;
-        // A pause does not outlive the process, nor a log that takes seconds.
+        // A pause ends with the process, and expires if the commit takes seconds.
         let is_paused = is_whole && old.is_alive && old.paused.is_some();
         let (had, has) = (old.own.position, new.own.position);
         if deposes.is_none() && is_paused && had > has && had.offset != has.offset {
@@ -281,7 +280,7 @@ impl World {
         self.log.push(Arc::new(topology));
     }
 
-    /// Notes which primaries a voter hears.
+    /// Records which primaries a voter reaches.
     pub(super) fn note_hearing(&mut self, number: usize) {
         let now = self.now;
         let host = &mut self.hosts[number];

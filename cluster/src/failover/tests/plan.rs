@@ -1,4 +1,4 @@
-//! What a cluster consists of at the beginning.
+//! Initial topologies for tests.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,7 @@ use crate::id::ClusterId;
 use crate::slot::Slot;
 use crate::topology::{Address, Admission, Kind};
 
-/// A cluster: for each shard how many members, and how many witnesses.
+/// The number of members of each shard, and the number of witnesses.
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     pub(crate) shards: Vec<usize>,
@@ -38,7 +38,7 @@ fn admission(number: usize, kind: Kind) -> Admission {
     }
 }
 
-/// The hosts' topology: members of a shard follow each other, the first is its primary.
+/// Builds the topology. The members of a shard are numbered consecutively, starting with its primary.
 pub(crate) fn found(plan: &Plan) -> (Topology, Vec<Kind>) {
     let mut topology = Topology::alone(ClusterId::new([9; 20]), shard(0), admission(0, Kind::Data));
     let mut kinds = Vec::new();
@@ -47,7 +47,7 @@ pub(crate) fn found(plan: &Plan) -> (Topology, Vec<Kind>) {
         for member in 0..members {
             let number = kinds.len();
             kinds.push(Kind::Data);
-            // The founder's shard has the number of its place, the others' too.
+            // A primary's shard is numbered by its index in the plan; replicas start in temporary shards.
             let home = if member == 0 { at } else { 100 + number };
             if number > 0 {
                 topology.admit(shard(home), admission(number, Kind::Data));

@@ -9,7 +9,7 @@ fn refusal(world: &World, number: usize) -> Option<Refusal> {
     world.hosts[number].outcome.clone()?.err()
 }
 
-/// Asks the host, and waits for the answer.
+/// Runs CLUSTER FAILOVER on the host and waits for the reply.
 fn answered(world: &mut World, number: usize, at_most: u64) -> u64 {
     world.ask(number);
     world.until(at_most, |world| world.hosts[number].outcome.is_some())
@@ -67,7 +67,7 @@ fn a_primary_that_does_not_pause_keeps_its_place() {
     assert_eq!(world.hosts[1].outcome, Some(Ok(())));
 }
 
-/// A replica that has been asked to take the place of its primary, and hears where that one stands still.
+/// A replica that has requested a handover.
 struct Heir {
     failover: Failover,
     now: Now,
@@ -97,7 +97,7 @@ impl Heir {
         }
     }
 
-    /// Whether it proposes itself after the event.
+    /// Handles the event and returns whether the replica proposes its promotion.
     fn proposes(&mut self, event: Event) -> bool {
         let effects = self.failover.handle(self.now, event);
         let is_it = |effect: &Effect| matches!(effect, Effect::Propose(Change::Promote { .. }));
@@ -129,7 +129,7 @@ impl Heir {
 fn a_replica_has_caught_up_when_it_has_all_of_the_primary_s_own_stream() {
     for (is_linked, is_whole) in [(false, true), (true, false), (true, true)] {
         let mut successor = Heir::new();
-        // Without the stream it may be something else of that length.
+        // Without a live link, the same offset may refer to different data.
         assert!(!successor.has(1000, is_linked, is_whole));
         assert_eq!(successor.hears(1000), is_linked && is_whole);
     }
@@ -257,7 +257,7 @@ fn a_hand_over_is_given_up_at_either_end() {
     }
 }
 
-/// Where the writes have not come to an end nobody knows where the stream does, so nobody can have proposed anything.
+/// The replica cannot have proposed its promotion before it has the pause position.
 #[test]
 fn a_primary_that_has_not_paused_yet_goes_on_at_once() {
     let mut world = quiet(&[2], 1);

@@ -1,11 +1,11 @@
-//! Thousands of schedules of trouble; then everything heals, and a primary dies once more.
+//! Randomized fault schedules. Each ends by healing the cluster and killing a primary once more.
 
 use super::plan::{Plan, shard};
 use super::world::*;
 use crate::failover::*;
 
 const SEEDS: u64 = 2000;
-/// A primary that is killed has a successor after this time at the latest, if a majority and a replica are there.
+/// Upper bound on the failover time when a quorum and a replica are available.
 const REPLACED_MS: u64 = 2000;
 
 fn plan(dice: u64) -> Plan {
@@ -24,7 +24,7 @@ fn plan(dice: u64) -> Plan {
     }
 }
 
-/// Something goes wrong, or is repaired.
+/// Injects or repairs a random fault.
 fn disturb(world: &mut World) {
     let hosts = world.hosts.len() as u64;
     let one = world.dice.below(hosts) as usize;
@@ -46,7 +46,7 @@ fn disturb(world: &mut World) {
             world.cut(one, other);
             world.cut(other, one);
         }
-        // A primary is cut off from one after the other.
+        // Partition a primary from its peers one at a time.
         9 | 10 if one != primary => {
             world.cut(one, primary);
             world.cut(primary, one);
@@ -78,7 +78,7 @@ fn disturb(world: &mut World) {
         21 if world.dice.below(2) == 0 => world.abort(one),
         21 => world.tell(one, Event::Stay),
         _ => {
-            // Whoever is away comes back, and one cut is mended.
+            // Restart or thaw the host, or else repair one blocked link.
             match (world.hosts[one].is_alive, world.hosts[one].frozen_at) {
                 (false, _) => world.start(one),
                 (true, Some(_)) => world.thaw(one),
@@ -88,7 +88,7 @@ fn disturb(world: &mut World) {
     }
 }
 
-/// Plays a schedule; the error says what was broken.
+/// Runs one schedule. The error describes the violated invariant.
 fn play(seed: u64, mutant: Option<Mutant>) -> Result<(Seen, Vec<u64>), String> {
     let plan = plan(seed);
     let mut world = World::new(seed, &plan, mutant);
@@ -102,7 +102,7 @@ fn play(seed: u64, mutant: Option<Mutant>) -> Result<(Seen, Vec<u64>), String> {
     world.heal();
     world.delay_max = 5;
     for number in 0..world.hosts.len() {
-        // At most five: the others make way.
+        // Make the first five hosts the voters.
         let is_wanted = number < 5;
         let later = world.now + 100;
         world.run(later);
@@ -140,7 +140,7 @@ fn play(seed: u64, mutant: Option<Mutant>) -> Result<(Seen, Vec<u64>), String> {
     }
 }
 
-/// Plays every other schedule, from this one on.
+/// Runs every second seed, starting at `first`.
 fn play_from(first: u64) {
     let mut seen = Seen::default();
     let mut delays = Vec::new();
@@ -167,13 +167,13 @@ fn no_two_nodes_act_for_a_shard_whatever_happens() {
     play_from(0);
 }
 
-/// The other half, for another processor.
+/// The seeds are split across two tests so that they run in parallel.
 #[test]
 fn nor_in_the_other_schedules() {
     play_from(1);
 }
 
-/// With a rule switched off some schedule is broken.
+/// Asserts that some schedule fails with the mutant.
 fn is_noticed(mutant: Mutant) {
     let broken = (0..SEEDS).find_map(|seed| play(seed, Some(mutant)).err());
     assert!(broken.is_some(), "nobody notices {mutant:?}");

@@ -1,18 +1,18 @@
-//! What is told and remembered of a failover.
+//! Tests the logging and recording of failovers.
 
 use super::super::*;
 use super::plan::{node, shard};
 use super::quiet;
 use super::world::{Host, World};
 
-/// What all hosts have told, by stage: how many of them, and the reasons.
+/// Returns the reasons that all hosts have logged for a stage.
 fn told(world: &World, stage: Stage) -> Vec<&'static str> {
     let steps = world.hosts.iter().flat_map(|host| &host.steps);
     let steps = steps.filter(|step| step.stage == stage);
     steps.map(|step| step.reason).collect()
 }
 
-/// Waits until `number` leads and all hosts that are there know how that came about.
+/// Waits until host `number` serves and all running hosts have its failover record.
 #[track_caller]
 fn remembered(world: &mut World, number: usize) -> Succession {
     world.until(3000, |world| {
@@ -68,7 +68,7 @@ fn every_step_of_an_automatic_failover_is_told_once() {
     );
     let last = steps.last().expect("a step");
     assert_eq!((last.epoch, last.shard), (succession.epoch, shard(0)));
-    // Who comes back hears it, and follows.
+    // The old primary receives the record and becomes a replica when it restarts.
     world.start(0);
     world.until(2000, |world| told(world, Stage::Follows).len() == 2);
     assert_eq!(world.hosts[0].succession, Some(succession));
@@ -118,7 +118,7 @@ fn what_a_client_has_forced_is_remembered_as_that() {
         assert_eq!((succession.cause, succession.from), (cause, node(0)));
         let took = succession.took_ms;
         assert!(took <= world.now - began + 20, "{took}");
-        // It was that one only.
+        // The cause does not carry over to the next failover.
         world.start(0);
         world.run(world.now + 2000);
         world.ask(0);

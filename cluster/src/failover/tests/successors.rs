@@ -1,4 +1,4 @@
-//! Who follows a primary that has failed, and when nobody does.
+//! Tests candidate selection and fencing.
 
 use super::super::*;
 use super::plan::{node, shard};
@@ -16,7 +16,7 @@ fn own(offset: u64) -> Own {
     }
 }
 
-/// Whom a leader chooses of three replicas that say this of themselves.
+/// Returns the replica that the Raft leader picks, given these three reports.
 fn chosen(says: [Own; 3]) -> Option<usize> {
     let mut world = quiet(&[4], 1);
     for (number, own) in (1..).zip(says) {
@@ -138,7 +138,7 @@ fn a_voter_that_hears_the_primary_promises_nothing() {
     assert!(!holds(&world) && world.acts(0).is_some());
     world.freeze(0);
     world.until(1000, |world| holds(world));
-    // It sticks to it, though the primary is back, until the promise ends.
+    // The fence holds until the failover completes.
     world.until(1000, |world| world.primary(0) != 0);
 }
 
@@ -149,7 +149,7 @@ fn a_promise_is_over_when_the_primary_is_given_the_shard_again() {
     for primary in [1, 0, 1, 0] {
         world.kill(last);
         world.until(1_000, |world| world.primary(0) == primary);
-        // The others have promised not to extend its lease less than two seconds ago.
+        // The voters fenced this node less than two seconds ago.
         world.until(300, |world| world.acts(primary).is_some());
         world.start(last);
         world.run(world.now + 700);
@@ -157,7 +157,7 @@ fn a_promise_is_over_when_the_primary_is_given_the_shard_again() {
     }
 }
 
-/// Some are heard again just in time: their promises are given back.
+/// For some pause lengths the primary returns just in time, and the fences are released.
 #[test]
 fn a_primary_that_is_heard_again_goes_on() {
     let mut kept = 0;

@@ -1,5 +1,5 @@
-//! Many nodes with clocks of different rates, a network that loses, delays and cuts, and a log that somebody always keeps. One
-//! seed is one schedule. After every event no two nodes may act for one shard.
+//! A deterministic simulation with drifting clocks, an unreliable network and an idealized Raft log. The seed
+//! determines the schedule. At most one node may serve a shard after any event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use super::plan::{Plan, found, node, shard};
 use crate::topology::Kind;
 use crate::topology::tests::random::Dice;
 
-/// A rule that is switched off, to see whether anybody notices.
+/// A disabled safety rule, which the simulation must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mutant {
-    /// Voters promise whatever they are asked for.
+    /// Voters acknowledge every fence unconditionally.
     NoFence,
-    /// A primary acts as long as it believes that it is one.
+    /// A primary serves without a lease.
     NoLease,
-    /// The log promotes whatever has happened since.
+    /// Promotions ignore the expected epoch.
     AnyEpoch,
-    /// What one voter says counts as if all had said it.
+    /// One voter counts as a quorum.
     NoMajority,
 }
 
@@ -27,7 +27,7 @@ pub(super) struct Host {
     pub(super) node: NodeId,
     pub(super) kind: Kind,
     pub(super) failover: Failover,
-    /// Millionths that its clock is fast.
+    /// Clock drift in parts per million.
     pub(super) rate: i64,
     pub(super) offset: u64,
     pub(super) start: u64,
@@ -44,27 +44,25 @@ pub(super) struct Host {
     /// A client waits for its CLUSTER FAILOVER.
     pub(super) is_asked: bool,
     pub(super) outcome: Option<Result<(), Refusal>>,
-    /// The primary was down that should have handed over.
+    /// Whether a handover has fallen back to FORCE.
     pub(super) is_asked_to_force: bool,
-    /// What CLUSTER FAILOVER ABORT was answered last.
+    /// The last reply to CLUSTER FAILOVER ABORT.
     pub(super) aborted: Option<Result<(), Refusal>>,
-    /// What it has told of failovers.
+    /// The failover steps that the host has logged.
     pub(super) steps: Vec<Step>,
-    /// The last failover that it has heard of.
     pub(super) succession: Option<Succession>,
-    /// What came of its request to end.
     pub(super) departed: Option<Departed>,
-    /// It reads its files for long.
+    /// Whether the host is still loading its files.
     pub(super) is_reading: bool,
-    /// A replica copies nothing; a primary does not come to an end with its writes.
+    /// A stuck replica makes no progress; a stuck primary never completes a write pause.
     pub(super) is_stuck: bool,
-    /// How often it had something against somebody.
+    /// Number of `Suspected` and `Failed` verdicts that the host has issued.
     pub(super) complaints: u64,
-    /// It has been told to pause.
+    /// The handover round for which writes are paused.
     pub(super) paused: Option<Beat>,
-    /// Since when it claims its lease.
+    /// When the host started to claim its lease.
     pub(super) claims_since: Option<u64>,
-    /// True times since when it hears each primary, as a voter.
+    /// On a voter, the simulation time since which each primary has been reachable.
     pub(super) hears_since: BTreeMap<usize, u64>,
 }
 
@@ -92,14 +90,14 @@ pub(super) enum Happening {
         to: usize,
         event: Event,
     },
-    /// `deposes` = whom the leader has found failed; none = the replica itself wants it.
+    /// `demotes` is the failed primary, or `None` for a planned change.
     Commit {
         change: Change,
         deposes: Option<NodeId>,
     },
 }
 
-/// What a schedule has seen.
+/// Counters for one schedule.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Seen {
     pub(super) events: u64,
@@ -119,26 +117,26 @@ pub(super) struct World {
     pub(super) loss_percent: u64,
     pub(super) cuts: BTreeSet<(usize, usize)>,
     pub(super) log: Vec<Arc<Topology>>,
-    /// Who votes, as the log has it, and who is to.
+    /// The committed and pending voters.
     pub(super) voter_sets: VoterSets,
     pub(super) leader: Option<usize>,
     pub(super) leaderless_at: u64,
     pub(super) stepped_at: u64,
-    /// Whether the log holds proposals up, and repeats them.
+    /// Whether proposals are delayed and duplicated.
     pub(super) is_log_slow: bool,
     pub(super) mutant: Option<Mutant>,
     pub(super) policy: TwoNodePolicy,
     pub(super) migration_barrier: Option<u32>,
     pub(super) seen: Seen,
     pub(super) broken: Option<String>,
-    /// When a shard's successor was proposed last by the leader.
+    /// When the Raft leader last proposed a promotion in each shard.
     pub(super) proposed_at: BTreeMap<ShardId, u64>,
 }
 
-/// Clients.
+/// Client IDs.
 pub(super) const ASKS: u64 = 1;
 pub(super) const ABORTS: u64 = 2;
-/// Between two looks of the world at itself.
+/// Interval between steps of the Raft and replication models.
 const STEP_MS: u64 = 20;
 
 impl World {
@@ -259,7 +257,7 @@ impl World {
         self.number_of(primary).expect("a host")
     }
 
-    /// Plays until then, or until a rule is broken.
+    /// Runs until the given time or the first violation.
     pub(super) fn run(&mut self, until: u64) {
         while self.now < until && self.broken.is_none() {
             let next = self.queue.first_key_value().map_or(until, |(key, _)| key.0);
@@ -329,7 +327,7 @@ impl World {
                 self.hosts[number].authority = authority;
                 self.check_alone(number);
             }
-            // Here nobody waits for acknowledgements; see tests/in_sync.rs.
+            // Acknowledgements are not modelled here; see tests/in_sync.rs.
             Effect::GiveUp
             | Effect::Await(_)
             | Effect::Lagging(_)
@@ -391,7 +389,7 @@ impl World {
         self.plan(self.now + delay, Happening::Deliver { to, event });
     }
 
-    /// Whether the host acts as a primary, or could.
+    /// Returns the shard that the host is allowed to serve as primary, even if it is frozen.
     pub(super) fn acts(&self, number: usize) -> Option<ShardId> {
         let host = &self.hosts[number];
         let Some(Role::Primary(led)) = self.log[host.version].role(host.node) else {

@@ -1,8 +1,8 @@
-//! Topologies that no change makes, each with one thing wrong: the invariants must see it.
+//! Tests that `check` detects each invariant violation.
 
 use super::*;
 
-/// Two shards with slots and an open one, and a replica.
+/// Returns two shards with slots, one migrating slot and one replica.
 fn sound() -> Topology {
     let mut topology = cluster(3);
     for (number, range) in [(1, (0, 9)), (2, (10, 19))] {

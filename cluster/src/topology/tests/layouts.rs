@@ -1,4 +1,4 @@
-//! New clusters that assemble themselves.
+//! Tests the automatic layout of new clusters.
 
 use super::*;
 
@@ -7,14 +7,14 @@ const LAYOUT: Layout = Layout {
     replicas: 1,
 };
 
-/// Node 1, which is to become this with others.
+/// Returns a cluster of only node 1, with a planned layout.
 fn begin(layout: Layout) -> Topology {
     let mut topology = cluster(1);
     topology.plan(Some(layout));
     topology
 }
 
-/// Takes in the nodes with these numbers.
+/// Admits the nodes with these numbers.
 fn join(topology: &mut Topology, numbers: std::ops::RangeInclusive<u8>) {
     for number in numbers {
         topology.admit(shard(number), admission(number, Kind::Data));

@@ -44,7 +44,7 @@ fn a_replica_is_made_on_the_terms_of_redis() {
         refusal(&mut topology, replicate(3, 2)),
         Refusal::ReplicatesReplica
     );
-    // A replica moves on freely, and takes no slots along; a primary without slots takes its replicas along.
+    // A replica can switch shards. A primary without slots takes its replicas with it.
     make(&mut topology, replicate(2, 3));
     assert_eq!(topology.role(node(2)), Some(Role::Replica(shard(3))));
     make(&mut topology, replicate(3, 4));
@@ -118,7 +118,7 @@ fn a_failover_is_for_the_shard_as_it_was() {
     assert_eq!(topology.role(node(2)), Some(Role::Primary(shard(1))));
     assert_eq!(topology.role(node(1)), Some(Role::Replica(shard(1))));
     assert_eq!(topology.shards()[&shard(1)].epoch, 1);
-    // The other end of the mark is the shard, whoever leads it.
+    // The IMPORTING state refers to the shard, so it survives the failover.
     let marks = &topology.shards()[&shard(3)].importing;
     assert_eq!(marks.get(&slot(5)), Some(&shard(1)));
     assert_eq!(
@@ -129,7 +129,7 @@ fn a_failover_is_for_the_shard_as_it_was() {
             expected: 0
         }
     );
-    // And back again, as often as it takes.
+    // Fail back.
     make(&mut topology, promote(1, 1, 1));
     assert_eq!(topology.role(node(1)), Some(Role::Primary(shard(1))));
     assert_eq!(topology.current_epoch, 2);
@@ -227,7 +227,7 @@ fn who_leads_slots_does_not_leave() {
     topology.dismiss(node(2)).expect("twice is harmless");
     assert_eq!(topology.check(), Ok(()));
     assert_eq!(forget(&topology, 1, 2), Ok(ForgetAction::Done));
-    // Until it comes back.
+    // A readmitted node can be removed again.
     topology.admit(shard(2), admission(2, Kind::Data));
     assert_eq!(forget(&topology, 1, 2), Ok(ForgetAction::Due));
     let mut alone = cluster(1);

@@ -52,7 +52,7 @@ fn cluster(nodes: u8) -> Topology {
     topology
 }
 
-/// Makes the change, which must leave everything in order.
+/// Applies a change that must succeed and preserve the invariants.
 #[track_caller]
 fn make(topology: &mut Topology, change: Change) -> Applied {
     let applied = topology.apply(&change).expect("a change that is made");
@@ -60,7 +60,7 @@ fn make(topology: &mut Topology, change: Change) -> Applied {
     applied
 }
 
-/// Tries a change that must leave no trace.
+/// Applies a change that must fail without modifying the topology.
 #[track_caller]
 fn refusal(topology: &mut Topology, change: Change) -> Refusal {
     let before = topology.clone();

@@ -1,10 +1,10 @@
-//! Thousands of changes that nobody would make, and bytes that nobody would write.
+//! Randomized tests with arbitrary changes and corrupt bytes.
 
 use std::collections::BTreeSet;
 
 use super::*;
 
-/// A generator with a seed, so that a failure repeats.
+/// A seeded RNG, so that failures are reproducible.
 pub(crate) struct Dice(pub(crate) u64);
 
 impl Dice {
@@ -24,7 +24,7 @@ impl Dice {
         shard(self.below(16) as u8)
     }
 
-    /// Few slots, so that they are fought over.
+    /// Picks from a small range, to provoke conflicts.
     pub(crate) fn slot(&mut self) -> Slot {
         slot(self.below(24) as u16)
     }
@@ -129,7 +129,7 @@ impl Dice {
         }
     }
 
-    /// Some of a shard's replicas, and sometimes somebody else.
+    /// Returns a `SetInSync` with some of a shard's replicas, and sometimes an arbitrary node.
     fn in_sync(&mut self, topology: &Topology) -> Change {
         let place = topology.member(self.node()).map(|member| member.shard);
         let shard = place.unwrap_or_else(|| self.shard());
@@ -156,7 +156,7 @@ impl Dice {
     }
 }
 
-/// How often each kind of step had an effect.
+/// Counts of applied and refused changes.
 #[derive(Default)]
 struct Tally {
     made: u64,
@@ -221,7 +221,7 @@ fn the_same_change_twice_changes_nothing_more() {
             };
             if topology.apply(&change).is_ok() {
                 let once = topology.clone();
-                // Refused or made again, there is nothing left for it to do.
+                // The second attempt may succeed or fail, but must change nothing.
                 let again = topology.apply(&change);
                 assert_eq!(topology, once, "{change:?} again: {again:?}");
             }
@@ -229,7 +229,7 @@ fn the_same_change_twice_changes_nothing_more() {
     }
 }
 
-/// What some hundred random steps leave.
+/// Returns the topology after 400 random steps.
 pub(crate) fn busy_topology(seed: u64) -> Topology {
     let mut dice = Dice(seed);
     let mut topology = cluster(6);
@@ -292,10 +292,10 @@ fn hostile_bytes_are_no_change_that_breaks_a_topology() {
     }
 }
 
-/// Lengths that promise more than there is must not be believed.
+/// Declared lengths must not be trusted for allocation.
 #[test]
 fn a_length_without_its_bytes_reserves_nothing() {
-    // An array, and a map, of four thousand million elements.
+    // Headers of an array and a map with `u32::MAX` elements.
     for head in [
         [0xddu8, 0xff, 0xff, 0xff, 0xff],
         [0xdf, 0xff, 0xff, 0xff, 0xff],

@@ -162,7 +162,7 @@ fn the_new_owner_closes_both_ends_and_has_the_highest_epoch() {
     );
     assert!(second.importing.is_empty() && !first.migrating.contains_key(&slot(5)));
     assert_eq!(first.migrating.get(&slot(6)), Some(&shard(2)));
-    // The second slot comes under the same epoch, and all others may say it again.
+    // Any node may repeat the assignment, and the second slot needs no new epoch.
     let after = topology.clone();
     for by in 1..=3 {
         make(&mut topology, give(by, 5, 2, EmptyShardPolicy::Follows));
@@ -191,7 +191,7 @@ fn a_shard_that_loses_its_last_slot_follows_if_it_is_asked_to() {
     assert_eq!(topology.role(node(1)), Some(Role::Replica(shard(2))));
     assert_eq!(topology.role(node(3)), Some(Role::Replica(shard(2))));
     assert!(!topology.shards().contains_key(&shard(1)));
-    // So redis-cli is told when it repeats the order to the old owner, and it expects this.
+    // redis-cli expects this error when it repeats SETSLOT on the old owner.
     assert_eq!(
         refusal(&mut topology, give(1, 0, 2, EmptyShardPolicy::Follows)),
         Refusal::OnlyPrimaries("SETSLOT")

@@ -1,5 +1,5 @@
-//! The views beside what real servers answered: three nodes A, B and C of Redis 8.2.3 and of Valkey 9.1.2, B a replica of A.
-//! Names, ports and times in the replies were replaced by round ones, and what these servers leave unordered was sorted.
+//! Compares the views with replies captured from Redis 8.2.3 and Valkey 9.1.2: three nodes A, B and C, where B
+//! replicates A. IDs, ports and times in the captures are normalized, and unordered output is sorted.
 
 mod random;
 mod replies;
@@ -53,14 +53,15 @@ fn make(topology: &mut Topology, change: Change) {
     assert_eq!(topology.check(), Ok(()));
 }
 
-/// A, which never met anybody.
+/// Returns a topology with only A, which has never met a peer.
 fn fresh() -> Topology {
     let mut founder = admission(A, 0);
     founder.address.ip = None;
     Topology::alone(CLUSTER, shard(A), founder)
 }
 
-/// A with the lower half of the slots and B as its replica, C with the upper half, and a witness that nobody sees.
+/// Returns a topology in which A (with replica B) owns the lower half of the slots and C the upper half, plus a
+/// witness.
 fn three() -> Topology {
     let mut topology = Topology::alone(CLUSTER, shard(A), admission(A, 0));
     let set = Change::SetConfigEpoch { node: A, epoch: 1 };
@@ -92,7 +93,7 @@ fn three() -> Topology {
     topology
 }
 
-/// The same, with a name for C.
+/// Extends [`three`] with a hostname for C.
 fn named() -> Topology {
     let mut topology = three();
     let mut address = admission(C, 20).address;
@@ -101,7 +102,7 @@ fn named() -> Topology {
     topology
 }
 
-/// The same after slot 7 went from A to C, with 5 and 6 about to follow and 16000 about to come.
+/// Extends [`named`]: slot 7 has moved from A to C, 5 and 6 are migrating there, and A is importing 16000.
 fn open() -> Topology {
     let mut topology = named();
     for number in [5, 6] {
@@ -128,7 +129,7 @@ fn open() -> Topology {
     topology
 }
 
-/// All well, with as much of the stream as the server had when it answered.
+/// Returns healthy peer states, with A and B at `offset`.
 fn well(offset: u64) -> BTreeMap<NodeId, Peer> {
     let peer = Peer {
         pong_received_ms: PONG_MS,
@@ -141,7 +142,7 @@ fn well(offset: u64) -> BTreeMap<NodeId, Peer> {
     ahead.into_iter().chain([other]).collect()
 }
 
-/// B is down, for certain.
+/// Returns peer states in which B has failed.
 fn failed(offset: u64) -> BTreeMap<NodeId, Peer> {
     let mut peers = well(offset);
     peers.insert(B, down(Verdict::Failed, offset));

@@ -1,10 +1,9 @@
-//! Random topologies: what the views say fits together, and commands are routed as the function of Redis routes them.
+//! Checks on random topologies that the views are consistent and that routing matches Redis.
 
 use super::*;
 use crate::topology::Role;
 use crate::topology::tests::random::{Dice, busy_topology};
 
-/// A word that a client said or did not say.
 fn coin(dice: &mut Dice) -> bool {
     dice.below(2) == 0
 }
@@ -19,10 +18,10 @@ fn call(dice: &mut Dice) -> Call {
     }
 }
 
-/// A key, its slot, and whether it is here.
+/// A key's slot, name and whether it exists locally.
 type Key = (Slot, [u8; 1], bool);
 
-/// Most commands have keys of one slot; the same name is here or not, whenever it comes.
+/// Generates keys, usually of one slot. A repeated key is consistently present or absent.
 fn keys(dice: &mut Dice) -> Vec<Key> {
     let first = dice.slot();
     let here = dice.below(8);
@@ -38,7 +37,7 @@ fn keys(dice: &mut Dice) -> Vec<Key> {
     (0..count).map(|_| key(dice)).collect()
 }
 
-/// getNodeByQuery of Redis, step by step, on the topology itself.
+/// Reference model: the steps of Redis's `getNodeByQuery`, applied directly to the topology.
 fn as_redis(view: &View<'_>, keys: &[Key], call: Call, state: State, allowed: WhenDown) -> String {
     let topology = view.topology;
     let role = topology.role(view.myself);
@@ -106,12 +105,12 @@ fn as_redis(view: &View<'_>, keys: &[Key], call: Call, state: State, allowed: Wh
     }
 }
 
-/// A random topology in which most slots have an owner and many are on their way.
+/// Returns a random topology in which most slots have an owner and many are migrating.
 fn restless_topology(dice: &mut Dice, seed: u64) -> Topology {
     let mut topology = busy_topology(seed);
     for slot in (0..24).map(slot) {
         let (node, other) = (dice.node(), dice.node());
-        // What is refused here is refused for a reason that other tests know.
+        // Refusals are covered by other tests.
         let _ = topology.apply(&Change::AddSlots {
             node,
             slots: [slot].into_iter().collect(),
@@ -175,13 +174,13 @@ fn commands_are_routed_as_redis_routes_them() {
             *seen.entry(kind.to_owned()).or_default() += 1;
         }
     }
-    // Every outcome came up, and not by accident only.
+    // Every outcome must be well covered.
     assert_eq!(seen.len(), 8, "{seen:?}");
     assert!(seen.values().all(|&count| count > 100), "{seen:?}");
     assert!(served > 100, "{served}");
 }
 
-/// What redis-cli compares between nodes: who has which slots, open ones left out.
+/// Returns the signature that redis-cli compares between nodes: slot ownership without migration state.
 fn signature(nodes: &str) -> Vec<String> {
     let line = |line: &str| {
         let fields: Vec<&str> = line.split(' ').collect();
@@ -220,7 +219,7 @@ fn all_nodes_show_the_same() {
             let shown = view(node).shown().count() + usize::from(is_witness);
             assert_eq!(nodes.lines().count(), shown, "seed {seed}");
             signatures.push(signature(&nodes));
-            // Its array says of every slot what the log says.
+            // The routing table must agree with the topology.
             let routing = view(node).routing(State::Ok, WhenDown::default());
             for slot in Slot::all().step_by(7).chain((0..24).map(slot)) {
                 let owner = topology.owner(slot).map(|(id, _)| id);

@@ -1,10 +1,10 @@
 use super::*;
 use crate::refusal::Refusal;
 
-/// What a server answered; the file has a line with a name before each reply.
+/// Replies captured from a server. In the file, a line with a name precedes each reply.
 struct Captured {
     text: &'static str,
-    /// Bytes of the replication stream when it was asked, and later, with open slots.
+    /// The replication offset at the first capture; `last_offset` is the one after slot migrations started.
     offset: u64,
     last_offset: u64,
     /// Whether CLUSTER SHARDS has a field `id`, which older clients fail on.
@@ -20,7 +20,7 @@ const REDIS: Captured = Captured {
 const VALKEY: Captured = Captured {
     text: include_str!("captured/valkey-9.1.txt"),
     offset: 81,
-    // Its stream has the open slots too.
+    // Valkey replicates slot migration state, which advances the offset.
     last_offset: 493,
     names_shards: true,
 };
@@ -42,7 +42,7 @@ enum Resp {
     Three,
 }
 
-/// As the node writes it.
+/// Encodes a reply as the server does.
 fn encode(tree: &Tree, resp: Resp) -> String {
     let all = |trees: &mut dyn Iterator<Item = &Tree>| -> String {
         trees.map(|tree| encode(tree, resp)).collect()
@@ -70,7 +70,7 @@ fn bulk(text: &str) -> String {
     format!("${}\r\n{text}\r\n", text.len())
 }
 
-/// A reply of CLUSTER SHARDS without the names of the shards.
+/// Removes the shard IDs from a CLUSTER SHARDS reply.
 fn without_ids(reply: &str) -> String {
     let mut reply = reply
         .replace("*6\r\n$5\r\nslots", "*4\r\n$5\r\nslots")

@@ -4,7 +4,7 @@ const DOWN_FOR_ALL: WhenDown = WhenDown {
     allow_reads: false,
     allow_shard_pubsub: true,
 };
-/// Of key `a`, which is C's, and of `{c}1`, which is A's.
+/// Key `a` hashes to a slot of node C, and `{c}1` to a slot of node A.
 const A_KEY: &[u8] = b"a";
 const C_KEY: &[u8] = b"{c}1";
 
@@ -91,7 +91,7 @@ fn keys_of_several_slots_and_slots_of_nobody_are_refused() {
     assert_eq!(text(&[1, 1]), "OK");
     assert_eq!(text(&[1, 2]), crossed);
     assert_eq!(text(&[9000, 1]), crossed);
-    // The first key's slot is looked at first.
+    // The first key's slot is checked first.
     assert_eq!(text(&[100, 1]), "Down(NotServed)");
     assert_eq!(text(&[1, 100]), crossed);
     assert_eq!(text(&[100]), "Down(NotServed)");
@@ -146,7 +146,7 @@ fn a_slot_that_leaves_is_served_as_far_as_its_keys_are_here() {
     };
     assert_eq!(at(migrate, SOME), "OK");
     assert_eq!(at(pubsub, MISSING), "OK");
-    // Its replica goes by the topology, as in Redis.
+    // A replica ignores the migration state, as in Redis.
     let replica = routing_of(&topology, B);
     let readonly = Call {
         is_readonly: true,
@@ -186,14 +186,13 @@ fn a_slot_that_comes_is_served_to_who_was_sent_here() {
         ..READ
     };
     assert_eq!(at(migrate, MISSING), "OK");
-    // ASKING is about slots that come, not about others.
+    // ASKING applies only to importing slots.
     assert_eq!(
         route(&routing, &[slot(9000)], asking, HERE),
         "MOVED 9000 127.0.0.1:31020"
     );
 }
 
-/// A node takes its first slot while it has none.
 #[test]
 fn a_shard_without_slots_imports() {
     let mut topology = three();

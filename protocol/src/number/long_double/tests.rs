@@ -37,7 +37,7 @@ fn short_numbers_are_read_as_all_others() {
         let (numerator, denominator, exponent) = parse_decimal(text.as_bytes()).unwrap();
         let slow = LongDouble::round(false, numerator, denominator, exponent);
         assert_eq!(quick, slow.ok(), "{text}");
-        // Sums too, whichever way they go.
+        // Addition must also match the big-integer result.
         let far = LongDouble::from(state as i64);
         let (a, b) = (
             BigUint::from(far.mantissa),

@@ -21,7 +21,7 @@ fn a_primary_that_has_lost_its_data_lets_nobody_go_who_has_it() {
 fn a_primary_that_has_lost_its_data_is_not_alone_because_it_does_not_know_of_others_yet() {
     let mut stage = Stage::durable();
     let latest = stage.topology.clone();
-    // It reads its log from where it was a cluster of one.
+    // It replays its log from when it was a single-node cluster.
     let alone = Plan {
         shards: vec![1],
         witnesses: 0,
@@ -56,7 +56,7 @@ fn a_primary_that_has_lost_its_data_goes_on_by_what_others_answer_not_by_what_th
         }
         stage.failover.has_all_there_is()
     };
-    // It was on its way while this node was not there.
+    // A delayed ping from before the restart.
     let late = Ping {
         report: report.clone(),
         claim: None,

@@ -1,5 +1,7 @@
-//! What it costs to keep keys by slot: `cargo bench -p almandine-storage --bench slots`. Nanoseconds for each GET and SET of a
-//! random key, looked ahead at as a shard does within a pipeline; medians of rounds that take turns.
+//! Measures the cost of one hash table per slot: `cargo bench -p almandine-storage --bench slots`.
+//!
+//! Reports nanoseconds per GET and SET of a random key, prefetched as a shard does within a pipeline. Results are
+//! medians of interleaved rounds.
 
 use std::io::{self, Write};
 use std::time::Instant;
@@ -11,7 +13,7 @@ const KEYS: usize = 1_000_000;
 const REQUESTS: usize = 400_000;
 const ROUNDS: usize = 15;
 const VALUE: &[u8] = &[b'v'; 16];
-/// As the shard looks ahead: at buckets, at entries, at chained buckets.
+/// The shard's prefetch distances for buckets, entries and chained buckets.
 const AHEAD: [usize; 3] = [16, 8, 4];
 
 #[derive(Debug, Clone, Copy)]
@@ -63,7 +65,7 @@ fn key(n: usize) -> Vec<u8> {
     format!("key:{n:012}").into_bytes()
 }
 
-/// Nanoseconds for each request.
+/// Returns nanoseconds per request.
 fn measure(db: &mut Db, what: What, pipeline: usize, seed: u64) -> f64 {
     let mut rng = Rng::new(seed);
     let keys: Vec<u8> = (0..REQUESTS).flat_map(|_| key(rng.below(KEYS))).collect();

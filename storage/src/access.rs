@@ -1,43 +1,42 @@
-//! When and how often a key was used, in 24 bits.
+//! Per-key access tracking for eviction, in 24 bits.
 //!
-//! LRU and LRM: seconds of Unix time modulo 2^24. LFU, as Redis 4.0 and later: minutes of the last decrement in the upper 16 bits,
-//! a logarithmic counter in the lower 8 that grows with chance `1 / ((counter - 5) * log_factor + 1)` and falls by one
-//! every `decay_minutes`.
+//! LRU and LRM store Unix time in seconds modulo 2^24. LFU works as in Redis 4.0 and later: the upper 16 bits hold the
+//! minute of the last decrement, the lower 8 a logarithmic counter. The counter grows with probability `1 /
+//! ((counter - 5) * log_factor + 1)` and decays by one every `decay_minutes`.
 
-/// The counter of a key that was just made.
+/// The LFU counter of a new key.
 const LFU_INITIAL: u32 = 5;
 const CLOCK: u32 = (1 << 24) - 1;
 
-/// How accesses are remembered, and the clock to do it with.
+/// The access tracking policy, with the current time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// The time of the last access.
+    /// Tracks the time of the last access.
     Lru {
         /// Unix time in seconds.
         now_s: u64,
     },
-    /// The time of the last change; who only looks leaves no trace.
+    /// Tracks the time of the last modification; reads are ignored.
     Lrm {
         /// Unix time in seconds.
         now_s: u64,
     },
-    /// How often it was accessed.
+    /// Tracks access frequency.
     Lfu {
         /// Unix time in seconds.
         now_s: u64,
         /// `lfu-log-factor`.
         log_factor: u32,
-        /// `lfu-decay-time`, minutes; 0 = never.
+        /// `lfu-decay-time` in minutes; 0 disables decay.
         decay_minutes: u32,
         /// A random number; one per batch is enough.
         dice: u32,
     },
 }
 
-/// What is known of the use of a key, as snapshots keep it.
+/// A key's LRU or LFU information, as stored in snapshots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Usage {
-    /// Nothing.
     #[default]
     Unknown,
     /// Seconds since the last access.
@@ -53,7 +52,7 @@ impl Default for Access {
 }
 
 impl Access {
-    /// The bits of a new key.
+    /// Returns the access bits of a new key.
     #[inline]
     pub fn initial(self) -> u32 {
         match self {
@@ -62,7 +61,7 @@ impl Access {
         }
     }
 
-    /// The bits after somebody has looked at the key.
+    /// Returns the access bits after a read.
     #[inline]
     pub fn look(self, bits: u32) -> u32 {
         match self {
@@ -71,7 +70,7 @@ impl Access {
         }
     }
 
-    /// The bits after one more access that changes the key.
+    /// Returns the access bits after a write.
     #[inline]
     pub fn touch(self, bits: u32) -> u32 {
         match self {
@@ -94,7 +93,7 @@ impl Access {
         }
     }
 
-    /// Seconds since the last access (0 under LFU, which does not know).
+    /// Returns the seconds since the last access, or 0 under LFU.
     pub fn idle_seconds(self, bits: u32) -> u64 {
         match self {
             Access::Lru { now_s } | Access::Lrm { now_s } => {
@@ -104,7 +103,7 @@ impl Access {
         }
     }
 
-    /// The counter after its decay (0 under LRU, which does not count).
+    /// Returns the decayed LFU counter, or 0 under LRU and LRM.
     pub fn frequency(self, bits: u32) -> u8 {
         match self {
             Access::Lru { .. } | Access::Lrm { .. } => 0,
@@ -120,7 +119,7 @@ impl Access {
         }
     }
 
-    /// What these bits say of the use of a key.
+    /// Decodes the access bits.
     pub fn usage(self, bits: u32) -> Usage {
         match self {
             Access::Lru { .. } | Access::Lrm { .. } => Usage::Idle(self.idle_seconds(bits)),
@@ -128,11 +127,11 @@ impl Access {
         }
     }
 
-    /// The bits of a key of this usage; none if this policy does not remember such things.
+    /// Encodes `usage` as access bits. Returns `None` if this policy does not track that kind of usage.
     pub fn recall(self, usage: Usage) -> Option<u32> {
         match (self, usage) {
             (Access::Lru { now_s } | Access::Lrm { now_s }, Usage::Idle(seconds)) => {
-                // The clock goes round in half a year: older is as old as it can tell.
+                // The clock wraps after about half a year, so clamp longer idle times.
                 Some(clock(now_s.wrapping_sub(seconds.min(u64::from(CLOCK)))))
             }
             (Access::Lfu { now_s, .. }, Usage::Frequency(counter)) => {
@@ -142,7 +141,7 @@ impl Access {
         }
     }
 
-    /// The higher, the better to evict.
+    /// Returns the eviction score; keys with higher scores are evicted first.
     pub fn idleness(self, bits: u32) -> u64 {
         match self {
             Access::Lru { .. } | Access::Lrm { .. } => self.idle_seconds(bits),
@@ -151,7 +150,7 @@ impl Access {
     }
 }
 
-/// Spreads the random number of a batch over its keys (the finalizer of "lowbias32" by Chris Wellons).
+/// Derives per-key randomness from the batch's random number (Chris Wellons's "lowbias32" finalizer).
 fn mix(mut x: u32) -> u32 {
     x = (x ^ x >> 16).wrapping_mul(0x7feb_352d);
     x = (x ^ x >> 15).wrapping_mul(0x846c_a68b);

@@ -1,10 +1,10 @@
-//! Arrays: strings at places from 0 to 2^64 - 2, most of which may be empty.
+//! Sparse arrays of strings, indexed from 0 to 2^64 - 2.
 //!
 //! ```text
-//!   Slices ── number ── Slice: what stands at 4096 places, in order, without the empty ones
+//!   Slices ── slice number ── Slice: the elements within 4096 consecutive indexes, sorted
 //! ```
-//! What lies between two elements costs nothing, however far apart they are. Beside them the array knows where the next
-//! element goes that comes without a place of its own.
+//! Gaps between elements use no memory. An array also has an insert cursor: the index for the next element that is
+//! pushed.
 
 pub(crate) mod numbers;
 mod slices;
@@ -15,54 +15,49 @@ use std::ops::RangeInclusive;
 
 use self::slices::{Slice, Slices};
 
-/// The highest place.
 pub const LAST: u64 = u64::MAX - 1;
-/// Places of a slice.
+/// Indexes per slice.
 pub const SLICE: u64 = 4096;
 
-/// See the module.
 #[derive(Debug, Default, Clone)]
 pub struct Array {
     slices: Slices,
     len: usize,
-    /// Where the next element goes; 0 too if none has come so yet, and beyond [`LAST`] if no place is left.
+    /// The insert cursor. Starts at 0 and exceeds [`MAX_INDEX`] once the indexes are exhausted.
     next: u64,
 }
 
-/// The slice of a place, and the place in it.
+/// Splits an index into a slice number and an offset within the slice.
 fn split(place: u64) -> (u64, u16) {
     (place / SLICE, (place % SLICE) as u16)
 }
 
 impl Array {
-    /// Number of elements.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The place behind the last element.
+    /// Returns one past the highest index in use.
     pub fn end(&self) -> u64 {
         let last = self.slices.last();
         last.map_or(0, |(number, slice)| number * SLICE + slice.end())
     }
 
-    /// Number of slices.
+    /// Returns the number of slices.
     pub fn slices(&self) -> usize {
         self.slices.len()
     }
 
-    /// The element at a place.
     pub fn get(&self, place: u64) -> Option<&[u8]> {
         let (number, offset) = split(place);
         self.slices.get(number)?.get(offset)
     }
 
-    /// Puts an element at a place up to [`LAST`]; says whether that was empty.
+    /// Sets the element at `index`, at most [`MAX_INDEX`]. Returns whether it is new.
     pub fn set(&mut self, place: u64, text: &[u8]) -> bool {
         debug_assert!(place <= LAST);
         let (number, offset) = split(place);
@@ -71,12 +66,12 @@ impl Array {
         is_new
     }
 
-    /// Takes an element out; says whether there was one.
+    /// Removes an element. Returns whether it existed.
     pub fn remove(&mut self, place: u64) -> bool {
         self.remove_range(place..=place) > 0
     }
 
-    /// Takes all elements of a range out; says how many.
+    /// Removes all elements in `range` and returns their count.
     pub fn remove_range(&mut self, range: RangeInclusive<u64>) -> usize {
         let ((first, from), (last, to)) = (split(*range.start()), split(*range.end()));
         let (mut number, mut removed) = (Some(first), 0);
@@ -90,7 +85,7 @@ impl Array {
         removed
     }
 
-    /// The elements of a range with their places, in order.
+    /// Iterates over the elements in `range` with their indexes, in order.
     pub fn range(
         &self,
         range: RangeInclusive<u64>,
@@ -105,17 +100,17 @@ impl Array {
         })
     }
 
-    /// Where the next element goes that comes without a place; none if no place is left.
+    /// Returns the insert cursor, or `None` if the indexes are exhausted.
     pub fn next(&self) -> Option<u64> {
         (self.next <= LAST).then_some(self.next)
     }
 
-    /// The next element that comes without a place goes there; beyond [`LAST`] none can come.
+    /// Sets the insert cursor. A value above [`MAX_INDEX`] makes pushes fail.
     pub fn seek(&mut self, place: u64) {
         self.next = place;
     }
 
-    /// Puts an element at the next place and returns that; none if no place is left.
+    /// Inserts at the cursor and returns the index, or `None` if the indexes are exhausted.
     pub fn push(&mut self, text: &[u8]) -> Option<u64> {
         let place = self.next()?;
         self.set(place, text);
@@ -123,8 +118,8 @@ impl Array {
         Some(place)
     }
 
-    /// The places that were written last, from the newest back, as if each had come by [`Array::push`]: from the first place it
-    /// goes on with the last element. Never more of them than there are elements.
+    /// Iterates backwards from the insert cursor, wrapping from index 0 to the last element. Yields at most `limit`
+    /// items, and never more than `len()`.
     pub fn newest(&self, most: usize) -> impl Iterator<Item = Option<&[u8]>> {
         self.back_from(self.next, most)
     }
@@ -138,8 +133,8 @@ impl Array {
         })
     }
 
-    /// Makes the array one that [`Array::push_in_ring`] can go on with: if it is larger than `size`, or has gone round in a smaller
-    /// ring, what was written last, up to the first empty place, moves to the beginning, and all else goes.
+    /// Prepares the array for [`Array::push_in_ring`]. If it is larger than `size`, or has wrapped around in a smaller
+    /// ring, moves the newest contiguous run of elements to the front and drops the rest.
     pub fn become_ring(&mut self, size: u64) {
         let end = self.end();
         let goes_round = 0 < self.next && self.next < end;
@@ -148,7 +143,7 @@ impl Array {
         }
     }
 
-    /// Puts an element at the next place of a ring of `size` places, which are not none, and returns that.
+    /// Inserts at the cursor of a ring buffer with `size` (nonzero) entries and returns the index.
     pub fn push_in_ring(&mut self, size: u64, text: &[u8]) -> u64 {
         let place = self.next % size;
         self.set(place, text);
@@ -158,8 +153,8 @@ impl Array {
 
     fn straighten(&mut self, size: u64) {
         let most = usize::try_from(size).unwrap_or(usize::MAX);
-        // The next place may be far behind the last element: as if the ring had gone round until there. What stands behind an empty place
-        // was not written in turn.
+        // The cursor may be far past the last element, so wrap it. Stop at the first gap: elements beyond it were not
+        // pushed in sequence.
         let next = self.next % self.end().max(1);
         let newest = self.back_from(next, most).map_while(|text| text);
         let kept: Vec<Vec<u8>> = newest.map(<[u8]>::to_vec).collect();
@@ -169,7 +164,7 @@ impl Array {
         }
     }
 
-    /// Bytes on the heap; of a large array what the first `samples` elements hold tells for the others (0 = all are looked at).
+    /// Returns heap usage in bytes, extrapolated from the first `samples` elements (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
         let most = if samples == 0 { usize::MAX } else { samples };
         let (mut bytes, mut seen) = (0, 0);
@@ -190,7 +185,7 @@ impl Array {
 }
 
 impl Slice {
-    /// The place behind the last element, counted from the first place of the slice.
+    /// Returns one past the highest offset in use.
     fn end(&self) -> u64 {
         self.last().map_or(0, |element| element.offset() + 1)
     }

@@ -1,4 +1,4 @@
-//! Loops that the compiler does not vectorise well, written for AVX2. Each has a portable twin, with which tests compare it.
+//! AVX2 versions of loops that the compiler does not vectorise well. Tests compare each with its portable counterpart.
 #![expect(
     unsafe_code,
     reason = "instructions that not every processor has, and casts between vectors and arrays"
@@ -9,12 +9,12 @@ use std::mem::transmute;
 
 use crate::table::prefetch;
 
-/// How many bytes ahead of a count the string is prefetched.
+/// Prefetch distance for bit counting, in bytes.
 const PREFETCHED: usize = 1024;
-/// Bytes of a vector.
+/// Vector width in bytes.
 const WIDTH: usize = 32;
 
-/// Proof that the processor has AVX2 and POPCNT.
+/// Proof that the CPU supports AVX2 and POPCNT.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Avx2(());
 
@@ -24,26 +24,25 @@ impl Avx2 {
         has_both.then_some(Avx2(()))
     }
 
-    /// How many bits are 1.
     pub(crate) fn count_ones(self, blocks: &[[u8; 16 * WIDTH]]) -> usize {
-        // SAFETY: the processor has the instructions.
+        // SAFETY: `self` proves that the CPU supports AVX2 and POPCNT.
         unsafe { count_ones(blocks) }
     }
 
-    /// Raises each byte of `to` to its number of six bits in `packed`, 32 at a time.
+    /// Sets each byte of `to` to the maximum of itself and the corresponding 6-bit value in `packed`, 32 at a time.
     pub(crate) fn max_of_sixes(self, packed: &[u8], to: &mut [u8]) {
-        // SAFETY: as above.
+        // SAFETY: `self` proves that the CPU supports AVX2.
         unsafe { max_of_sixes(packed, to) }
     }
 
-    /// How often each value below 64 occurs.
+    /// Counts the occurrences of each value below 64.
     pub(crate) fn histogram(self, blocks: &[[u8; 32 * WIDTH]]) -> [u32; 64] {
-        // SAFETY: as above.
+        // SAFETY: `self` proves that the CPU supports AVX2.
         unsafe { histogram(blocks) }
     }
 }
 
-/// Harley and Seal's count: carry-save adders fold sixteen vectors into one, and only that one is counted.
+/// Harley-Seal popcount: carry-save adders fold sixteen vectors into one, and only that one is counted.
 #[target_feature(enable = "avx2,popcnt")]
 fn count_ones(blocks: &[[u8; 16 * WIDTH]]) -> usize {
     let count = |bits| {
@@ -66,7 +65,7 @@ fn count_ones(blocks: &[[u8; 16 * WIDTH]]) -> usize {
     16 * sixteens + 8 * count(eights) + 4 * count(fours) + 2 * count(twos) + count(ones)
 }
 
-/// Adds two bits to each of `sum`; returns the carries.
+/// Carry-save adder: adds `a` and `b` bitwise to `sum` and returns the carries.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn add(sum: &mut __m256i, a: __m256i, b: __m256i) -> __m256i {
@@ -78,7 +77,7 @@ fn add(sum: &mut __m256i, a: __m256i, b: __m256i) -> __m256i {
 
 #[target_feature(enable = "avx2")]
 fn max_of_sixes(packed: &[u8], to: &mut [u8]) {
-    // Each word of 16 bits gets the two bytes that hold its two numbers. The upper half is loaded from byte 8 on.
+    // Each 16-bit lane gets the two bytes that hold its two values. The upper half is loaded from byte 8.
     let order = load([
         0, 1, 1, 2, 3, 4, 4, 5, 6, 7, 7, 8, 9, 10, 10, 11, 4, 5, 5, 6, 7, 8, 8, 9, 10, 11, 11, 12,
         13, 14, 14, 15,
@@ -88,7 +87,7 @@ fn max_of_sixes(packed: &[u8], to: &mut [u8]) {
         // SAFETY: both halves, of 16 bytes each, lie within the group.
         let halves =
             unsafe { _mm256_loadu2_m128i(group[8..].as_ptr().cast(), group.as_ptr().cast()) };
-        // The numbers of even words move up to where those of odd ones are: bits 4 to 15.
+        // Shift the values in even lanes to bits 4 to 15, to match the odd lanes.
         let pairs = _mm256_shuffle_epi8(halves, order);
         let pairs = _mm256_mullo_epi16(pairs, _mm256_set1_epi32(0x0001_0010));
         let low = _mm256_and_si256(_mm256_srli_epi16::<4>(pairs), _mm256_set1_epi16(0x003f));
@@ -97,7 +96,7 @@ fn max_of_sixes(packed: &[u8], to: &mut [u8]) {
     }
 }
 
-/// One pass for each value from the lowest of a block to its highest: about a dozen in a HyperLogLog.
+/// Makes one pass per value between a block's minimum and maximum, about a dozen for a HyperLogLog.
 #[target_feature(enable = "avx2")]
 fn histogram(blocks: &[[u8; 32 * WIDTH]]) -> [u32; 64] {
     let (mut counts, zero) = ([0; 64], _mm256_setzero_si256());
@@ -107,7 +106,7 @@ fn histogram(blocks: &[[u8; 32 * WIDTH]]) -> [u32; 64] {
         for value in lowest..64 {
             let (wanted, mut hits) = (_mm256_set1_epi8(value as i8), zero);
             for row in block.as_chunks::<WIDTH>().0 {
-                // A hit is -1.
+                // A match compares as -1.
                 hits = _mm256_sub_epi8(hits, _mm256_cmpeq_epi8(wanted, load(*row)));
             }
             let hits: u64 = words(_mm256_sad_epu8(hits, zero)).iter().sum();
@@ -123,18 +122,18 @@ fn histogram(blocks: &[[u8; 32 * WIDTH]]) -> [u32; 64] {
 
 #[inline(always)]
 fn load(bytes: [u8; WIDTH]) -> __m256i {
-    // SAFETY: any 32 bytes are a value of both types.
+    // SAFETY: both types are 32 bytes, and every bit pattern is valid.
     unsafe { transmute(bytes) }
 }
 
 #[inline(always)]
 fn bytes(vector: __m256i) -> [u8; WIDTH] {
-    // SAFETY: as above.
+    // SAFETY: both types are 32 bytes, and every bit pattern is valid.
     unsafe { transmute(vector) }
 }
 
 #[inline(always)]
 fn words(vector: __m256i) -> [u64; 4] {
-    // SAFETY: as above.
+    // SAFETY: both types are 32 bytes, and every bit pattern is valid.
     unsafe { transmute(vector) }
 }

@@ -1,4 +1,4 @@
-//! Counting the bits of a string, and combining strings.
+//! Bit counting and bitwise operations on strings (BITCOUNT, BITOP).
 
 mod combine;
 
@@ -7,10 +7,10 @@ use multiversion::target::match_target;
 
 pub use self::combine::{Operation, combine};
 
-/// Bytes of a cache line. Loads across two cost a third more.
+/// Cache line size in bytes. Loads that span two lines cost a third more.
 const LINE: usize = 64;
 
-/// How many bits are 1.
+/// Returns the number of set bits.
 pub fn count_ones(bytes: &[u8]) -> usize {
     let (head, aligned) = bytes.split_at(bytes.as_ptr().align_offset(LINE).min(bytes.len()));
     count_by_words(head) + count_aligned(aligned)
@@ -38,7 +38,7 @@ fn count_by_blocks(bytes: &[u8]) -> usize {
 fn count_by_words(bytes: &[u8]) -> usize {
     let (words, rest) = bytes.as_chunks::<8>();
     let words = words.iter().map(|word| u64::from_le_bytes(*word));
-    // A check for overflow would keep the loop from being vectorised.
+    // An overflow check would prevent vectorisation.
     let sum = words.fold(0_u64, |sum, word| {
         sum.wrapping_add(word.count_ones().into())
     });

@@ -1,10 +1,10 @@
-//! Bytes of any length behind one thin pointer.
+//! A variable-length byte buffer behind a thin pointer.
 //!
 //! ```text
 //! | length u32 little endian, these four bytes included | bytes |
 //! ```
-//! This is how Redis's listpacks begin, so one can be kept and copied out as it stands. The size of the block follows from
-//! the length alone: small steps that an allocator would take anyway, so that most edits need no new block.
+//! Redis listpacks start with the same header, so they can be stored and written out unchanged. The capacity is derived
+//! from the length by rounding up to the allocator's size classes, so most edits do not reallocate.
 #![expect(
     unsafe_code,
     reason = "one pointer instead of three per packed collection"
@@ -18,7 +18,7 @@ use std::{fmt, slice};
 const HEADER: usize = 4;
 const ALIGN: usize = 4;
 
-/// See the module. One pointer wide.
+/// An owned, length-prefixed byte buffer, one pointer wide.
 #[repr(transparent)]
 pub struct Blob(NonNull<u8>);
 
@@ -28,14 +28,14 @@ unsafe impl Send for Blob {}
 unsafe impl Sync for Blob {}
 
 impl Blob {
-    /// Copies `bytes`, length not included.
+    /// Copies `bytes` into a new blob and adds the header.
     ///
     /// # Panics
-    /// When they are as long as 4 GiB.
+    /// If the blob would be 4 GiB or larger.
     pub fn from_slice(bytes: &[u8]) -> Self {
         let total = HEADER + bytes.len();
         let layout = layout(total);
-        // SAFETY: the layout has room for the header and the bytes, and is never empty.
+        // SAFETY: the layout is nonzero and fits the header and the bytes.
         unsafe {
             let Some(block) = NonNull::new(alloc::alloc(layout)) else {
                 alloc::handle_alloc_error(layout)
@@ -50,54 +50,53 @@ impl Blob {
         }
     }
 
-    /// The bytes, without the length.
+    /// Returns the contents without the header.
     #[inline]
     pub fn as_slice(&self) -> &[u8] {
         &self.as_raw()[HEADER..]
     }
 
-    /// The bytes, without the length.
+    /// Returns the contents without the header.
     #[inline]
     pub fn as_mut_slice(&mut self) -> &mut [u8] {
-        // SAFETY: the block is as long as its header says, which is not lent out; the loan is exclusive.
+        // SAFETY: the header holds the block's length and is excluded from the slice; the borrow is exclusive.
         unsafe { slice::from_raw_parts_mut(self.0.as_ptr().add(HEADER), self.total() - HEADER) }
     }
 
-    /// The length in little endian, and the bytes.
+    /// Returns the contents including the header.
     #[inline]
     pub fn as_raw(&self) -> &[u8] {
-        // SAFETY: the block is as long as its header says.
+        // SAFETY: the header holds the block's length.
         unsafe { slice::from_raw_parts(self.0.as_ptr(), self.total()) }
     }
 
-    /// Number of bytes, without the length.
+    /// Returns the length without the header.
     #[inline]
     pub fn len(&self) -> usize {
         self.total() - HEADER
     }
 
-    /// Whether there are no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The number in the four bytes from `at` on, which [`Blob::set_count`] has written.
+    /// Reads the `u32` that [`Blob::set_count`] stored at offset `at`.
     #[inline]
     pub(crate) fn count(&self, at: usize) -> usize {
         let bytes = self.as_slice()[at..].first_chunk();
         u32::from_le_bytes(*bytes.expect("a block begins with its header")) as usize
     }
 
-    /// Writes a number into the four bytes from `at` on. Counts of what a blob holds fit, for it is shorter than 4 GiB.
+    /// Stores `count` as a `u32` at offset `at`. Element counts fit because a blob is smaller than 4 GiB.
     #[inline]
     pub(crate) fn set_count(&mut self, at: usize, count: usize) {
         self.as_mut_slice()[at..][..4].copy_from_slice(&(count as u32).to_le_bytes());
     }
 
-    /// Puts `bytes` in place of `range` (positions in [`Blob::as_slice`]).
+    /// Replaces `range` (offsets into [`Blob::as_slice`]) with `bytes`.
     ///
     /// # Panics
-    /// When the range is not within the bytes, or the result is as long as 4 GiB.
+    /// If the range is out of bounds or the result would be 4 GiB or larger.
     pub fn splice(&mut self, range: Range<usize>, bytes: &[u8]) {
         let old = self.total();
         assert!(
@@ -109,7 +108,7 @@ impl Blob {
         if new > old {
             self.resize(new);
         }
-        // SAFETY: the block holds both the old and the new length here; the tail is moved before its old place is used.
+        // SAFETY: the block fits both the old and the new length here, and the tail is moved before it is overwritten.
         unsafe {
             let start = self.0.as_ptr().add(HEADER + range.start);
             if bytes.len() != range.len() {
@@ -123,12 +122,12 @@ impl Blob {
         }
     }
 
-    /// Bytes of the block.
+    /// Returns the allocation size in bytes.
     pub fn memory(&self) -> usize {
         rounded(self.total())
     }
 
-    /// Another length; what is beyond it is lost, what is new is not written yet (the only caller writes it at once).
+    /// Changes the length. New bytes are uninitialized; the only caller fills them immediately.
     fn resize(&mut self, total: usize) {
         let (old, new) = (layout(self.total()), layout(total));
         if old.size() != new.size() {
@@ -144,13 +143,13 @@ impl Blob {
 
     #[inline]
     fn total(&self) -> usize {
-        // SAFETY: the block begins with its length and is aligned for it.
+        // SAFETY: the block starts with an aligned `u32` length.
         u32::from_le(unsafe { self.0.cast::<u32>().read() }) as usize
     }
 
     fn set_total(&mut self, total: usize) {
         let total = u32::try_from(total).expect("a blob below 4 GiB");
-        // SAFETY: as above.
+        // SAFETY: the block starts with an aligned `u32` length.
         unsafe { self.0.cast::<u32>().write(total.to_le()) };
     }
 }
@@ -174,7 +173,7 @@ impl fmt::Debug for Blob {
     }
 }
 
-/// Sizes of blocks: multiples of 8 up to 64, of 16 up to 128, then four to each doubling.
+/// Rounds up to a size class: multiples of 8 up to 64, of 16 up to 128, then four classes per doubling.
 #[inline]
 fn rounded(total: usize) -> usize {
     if total <= 64 {

@@ -1,7 +1,7 @@
-//! The types of values beside strings: the list of them, and what the keyspace and the files must know of each.
+//! The non-string value types and the interface that the keyspace and the file formats use.
 //!
-//! A further type is a file that implements [`Collection`] and a line in the list; the enums of values, the blocks of keys,
-//! the look-ups of a database, RDB files, append-only files and snapshots follow from these.
+//! To add a type, implement [`Collection`] and add a line to `with_collections!`. The value enums, entry layout,
+//! database lookups, RDB, AOF and snapshot support derive from those.
 
 mod array;
 mod hash;
@@ -24,7 +24,7 @@ use crate::rdb::parts::PartWriter;
 use crate::rdb::version::Version;
 use crate::rdb::{self};
 
-/// Hands the list to a macro: name of the type, what TYPE says, and the look-ups to read, to change and to make one.
+/// Invokes a macro with each collection's type, its TYPE name, and its read, write and create lookup methods.
 macro_rules! with_collections {
     ($macro:ident) => {
         $macro! {
@@ -41,56 +41,57 @@ macro_rules! with_collections {
 }
 pub(crate) use with_collections;
 
-/// A type of values that hold more than one string.
+/// A value type that holds multiple strings.
 pub(crate) trait Collection {
-    /// Elements, members or fields: what it costs to drop.
+    /// Returns the number of elements, members or fields, which estimates the cost of freeing it.
     fn size(&self) -> usize;
 
-    /// Whether its key must go, for nothing is left.
+    /// Returns whether the key should be deleted because the collection is empty.
     fn is_spent(&self) -> bool {
         self.size() == 0
     }
 
-    /// What OBJECT ENCODING says.
+    /// Returns the name reported by OBJECT ENCODING.
     fn encoding(&self) -> &'static str;
 
-    /// Bytes on the heap; members of a large one are counted by a sample (0 = all).
+    /// Returns heap usage in bytes, estimated from `samples` members for large collections (0 means all).
     fn memory(&self, samples: usize) -> usize;
 
-    /// How it is spread over the buckets of a table; none where it is in no table.
+    /// Returns hash table statistics, or `None` if the encoding has no table.
     fn spread(&self, _counted: bool) -> Option<Spread> {
         None
     }
 
-    /// The listpack that holds all of it, if one does.
+    /// Returns the listpack, if the collection is encoded as a single one.
     fn listpack(&self) -> Option<Cow<'_, [u8]>> {
         None
     }
 
-    /// What reads one that an RDB file stores as the type of this number; none if it is not stored so.
+    /// Returns the decoder for an RDB type byte, or `None` if it is not an encoding of this collection.
     fn reader<I: Input>(number: u8, version: Version) -> Option<Read<I>>
     where
         Self: Sized;
 
-    /// The number of the type that an RDB file stores it as.
+    /// Returns the RDB type byte.
     fn number(&self) -> u8;
 
-    /// The version of RDB files that its payloads state: older servers refuse it by that.
+    /// Returns the RDB version for DUMP payloads, so that older servers reject what they cannot load.
     fn version(&self) -> u32 {
         rdb::VERSION
     }
 
-    /// The least of the times of its members, if an RDB file says that first.
+    /// Returns the earliest member expiry, if the RDB encoding starts with it.
     fn least_time(&self) -> Option<i64> {
         None
     }
 
-    /// The one string that it is in an RDB file, or else the number that comes first: how many pieces follow, or whose they are.
+    /// Returns the RDB encoding if it is a single string. Otherwise returns the leading number (an element count or
+    /// module ID) as `Err`.
     fn whole(&self) -> Result<Cow<'_, [u8]>, usize>;
 
-    /// Writes more pieces; true after the last one. Never called where it is one string.
+    /// Continues writing the RDB encoding. Returns `true` when done. Not called for single-string encodings.
     fn write(&self, part_writer: &mut PartWriter<'_>) -> bool;
 
-    /// The next of the requests that make it; true if it is the last.
+    /// Builds the next AOF request that recreates the value. Returns `true` for the last one.
     fn request(&self, words: &mut Words<'_>, at: &mut Position) -> bool;
 }

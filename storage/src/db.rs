@@ -1,9 +1,8 @@
-//! Numbered databases and the operations on their keys.
+//! Logical databases and the operations on their keys.
 //!
-//! Every lookup takes the time from the database's clock (set once per batch) and removes a key that has expired; what
-//! was removed that way is collected in [`Db::drain_expired`] for the journal and the notifications.
-//! Read lookups (`string`, `list`, ..., `get`) count as hits and misses and touch the access clock; `peek`, `kind` and
-//! `expire_at` leave no trace.
+//! Lookups use the database's clock, set once per batch, and lazily remove expired keys. [`Db::drain_expired`] returns
+//! those keys for the journal and keyspace notifications. Read lookups (`get`, `string`, `list`, ...) count hits and
+//! misses and update the access clock; `peek`, `kind` and `expire_at` do neither.
 
 mod copied;
 mod databases;
@@ -36,14 +35,14 @@ pub use stored::Stored;
 pub use timed::ExpiredFields;
 pub use walk::{Form, Position};
 
-/// What a write does with the time to live of the key.
+/// How a write affects the key's TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ttl {
-    /// The key lives for ever.
+    /// Remove the TTL.
     Clear,
-    /// As it was.
+    /// Keep the existing TTL.
     Keep,
-    /// Unix time in milliseconds.
+    /// Expire at this Unix time in milliseconds.
     At(i64),
 }
 
@@ -53,32 +52,33 @@ pub struct Db {
     tables: Tables<Entry>,
     now_ms: i64,
     access: Access,
-    /// CLIENT NO-TOUCH: reads leave the access clock alone.
+    /// Whether lookups update the access clock; `false` under CLIENT NO-TOUCH.
     touches: bool,
-    /// Keys whose time is up are hidden from look-ups, but stay: on a replica, whose primary says when they go.
+    /// Hide expired keys instead of removing them. Set on replicas, which wait for the primary to delete them.
     keeps_expired: bool,
     hits: u64,
     misses: u64,
-    /// The bit of the entries that belong to the newest snapshot or are younger; all do while no walk is under way.
+    /// The generation bit of entries that the latest snapshot has saved or that are newer than it. All entries have it
+    /// when no snapshot is running.
     generation: u32,
     walk: Option<Box<Walk>>,
-    /// Where the expiry cycle goes on.
+    /// Bucket at which active expiry resumes.
     cycle_at: usize,
     expired: Vec<Vec<u8>>,
-    /// Keys that were made, if somebody wants to know.
+    /// Newly created keys, collected if `tracks_created` is set.
     made: Vec<Vec<u8>>,
     tells_made: bool,
     timed: TimedHashes,
-    /// Keys that are never evicted; see `kept`.
+    /// Number of keys exempt from eviction; see the `no_evict` module.
     kept: isize,
-    /// The latest version of RDB files that a collection has needed since there was no key, but for times of fields.
+    /// Highest RDB version that any value has required since the database was last flushed, ignoring hash field TTLs.
     rdb_version: u32,
     expired_fields: Vec<ExpiredFields>,
     waiting: HashMap<Vec<u8>, Waiting>,
     ready: Vec<Vec<u8>>,
 }
 
-/// What a database held, to be dropped where it costs nobody time.
+/// Data removed from a database, returned so that it can be freed off the request path.
 #[derive(Debug, Default)]
 #[expect(dead_code, reason = "it is only ever dropped")]
 pub struct Removed {
@@ -87,34 +87,33 @@ pub struct Removed {
     entries: Vec<Entry>,
 }
 
-/// How a key is held.
+/// A key's in-memory representation, for introspection commands.
 #[derive(Debug)]
 pub struct Details<'a> {
-    /// What it holds.
     pub value: ValueRef<'a>,
-    /// Where its block stands in memory, for people.
+    /// Memory address of the entry, for debugging output.
     pub address: usize,
     /// The access clock, 24 bits.
     pub access: u32,
-    /// Bytes of the block with the key and a small value.
+    /// Size in bytes of the entry, which holds the key and any inline value.
     pub block: usize,
-    /// Bytes that the value holds beside the block.
+    /// Bytes that the value owns outside the entry.
     pub heap: usize,
 }
 
 impl Details<'_> {
-    /// All bytes that would be free without the key: block, value, and its place in the table.
+    /// Returns the key's total memory usage: entry, value and table pointer.
     pub fn memory(&self) -> usize {
         self.block + self.heap + size_of::<usize>()
     }
 }
 
-/// The look-ups of each collection type.
+/// Generates the lookup methods for each collection type.
 macro_rules! look_ups {
     ($($name:ident $word:literal $read:ident $write:ident $create:ident;)*) => {
         impl Db {
             $(
-                /// Read lookup: the collection, none if there is no key.
+                /// Looks up the collection for reading.
                 pub fn $read(&mut self, key: &[u8]) -> Result<Option<&crate::$name>, WrongType> {
                     match self.get(key) {
                         None => Ok(None),
@@ -123,7 +122,7 @@ macro_rules! look_ups {
                     }
                 }
 
-                /// Write lookup: the collection to change, none if there is no key. Call [`Db::remove_if_empty`] afterwards.
+                /// Looks up the collection for writing. Call [`Db::remove_if_empty`] afterwards.
                 pub fn $write(&mut self, key: &[u8]) -> Result<Option<&mut crate::$name>, WrongType> {
                     self.preserve(key);
                     match self.touched(key) {
@@ -132,7 +131,7 @@ macro_rules! look_ups {
                     }
                 }
 
-                /// Write lookup that makes an empty collection if there is no key. The caller must add to it.
+                /// Looks up the collection for writing, creating it if needed. The caller must not leave it empty.
                 pub fn $create(&mut self, key: &[u8]) -> Result<&mut crate::$name, WrongType> {
                     let hash = self.settle_for_write(key);
                     if self.tables.get_hashed(hash, key).is_none() {
@@ -152,7 +151,7 @@ macro_rules! look_ups {
 with_collections!(look_ups);
 
 impl Db {
-    /// An empty database. The seed keeps clients from choosing keys that collide.
+    /// Creates an empty database. `seed` protects against hash flooding.
     pub fn new(layout: Layout, seed: u64) -> Self {
         Db {
             tables: Tables::new(layout, seed),
@@ -177,43 +176,42 @@ impl Db {
         }
     }
 
-    /// Number of keys, expired ones not yet removed included.
+    /// Returns the number of keys, including expired ones not yet removed.
     pub fn len(&self) -> usize {
         self.tables.len()
     }
 
-    /// Whether there is no key.
     pub fn is_empty(&self) -> bool {
         self.tables.len() == 0
     }
 
-    /// Number of keys with a time to live.
+    /// Returns the number of keys with a TTL.
     pub fn expires(&self) -> usize {
         self.tables.marked()
     }
 
-    /// Bytes of the tables, without the keys.
+    /// Returns the size of the hash tables in bytes, excluding entries.
     pub fn table_memory(&self) -> usize {
         self.tables.memory()
     }
 
-    /// Number of buckets of the tables.
+    /// Returns the total number of hash table buckets.
     pub fn buckets(&self) -> usize {
         self.tables.buckets()
     }
 
-    /// Read lookups that found a key and that did not, since the last call.
+    /// Returns and resets the keyspace hit and miss counts.
     pub fn take_hits_and_misses(&mut self) -> (u64, u64) {
         (mem::take(&mut self.hits), mem::take(&mut self.misses))
     }
 
-    /// The slot of a key by its hash; none where keys are not kept by slot.
+    /// Extracts the cluster slot from a key's hash. Returns `None` without per-slot tables.
     #[inline]
     pub fn slot_in(&self, hash: u64) -> Option<u16> {
         self.tables.slot_in(hash)
     }
 
-    /// Read lookup of any type.
+    /// Looks up a value of any type for reading.
     #[inline]
     pub fn get(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         let hash = self.settle(key);
@@ -234,7 +232,7 @@ impl Db {
         }
     }
 
-    /// Read lookup that leaves the access clock alone, for EXISTS.
+    /// Counts a hit or miss without updating the access clock, for EXISTS.
     pub fn exists(&mut self, key: &[u8]) -> bool {
         let is_there = self.contains(key);
         self.hits += u64::from(is_there);
@@ -242,48 +240,47 @@ impl Db {
         is_there
     }
 
-    /// The value of a key that a lookup of this command has found alive, for commands that need several at once. Removes
-    /// nothing and leaves no trace; a key whose time is up is not there.
+    /// Returns a value without side effects, for commands that borrow several keys they have already looked up. Expired
+    /// keys are treated as missing.
     pub fn view(&self, key: &[u8]) -> Option<ValueRef<'_>> {
         let entry = self.tables.get(key)?;
         (!entry.is_over(self.now_ms)).then(|| entry.lend())
     }
 
-    /// As [`Db::get`], but neither statistics nor the access clock notice.
+    /// Like [`Db::get`], but updates neither statistics nor the access clock.
     pub fn peek(&mut self, key: &[u8]) -> Option<ValueRef<'_>> {
         self.live(key).map(|entry| entry.lend())
     }
 
-    /// The type of a key; leaves no trace.
+    /// Returns a key's type without recording an access.
     pub fn kind(&mut self, key: &[u8]) -> Option<Kind> {
         self.live(key).map(|entry| entry.kind())
     }
 
-    /// Whether the key exists; leaves no trace.
+    /// Returns whether the key exists, without recording an access.
     pub fn contains(&mut self, key: &[u8]) -> bool {
         self.live(key).is_some()
     }
 
-    /// Lookup of any type by who wants to change something beside the value, and TOUCH: moves the access clock of a key; false if
-    /// there is no such key.
+    /// Updates a key's access clock, for TOUCH and commands that change only metadata. Returns whether the key exists.
     pub fn touch(&mut self, key: &[u8]) -> bool {
         self.looked_at(key).is_some()
     }
 
-    /// Seconds since the last access; only with a policy that remembers times (not LFU).
+    /// Returns the seconds since the last access. Not meaningful under LFU.
     pub fn idle_seconds(&mut self, key: &[u8]) -> Option<u64> {
         let access = self.access;
         self.live(key)
             .map(|entry| access.idle_seconds(entry.access()))
     }
 
-    /// The logarithmic counter of accesses; only with an LFU policy.
+    /// Returns the logarithmic access counter. Only meaningful under LFU.
     pub fn frequency(&mut self, key: &[u8]) -> Option<u8> {
         let access = self.access;
         self.live(key).map(|entry| access.frequency(entry.access()))
     }
 
-    /// Writes `value` over whatever the key held. `expire_at` is Unix time in milliseconds.
+    /// Stores `value`, replacing any existing one. `expire_at` is Unix time in milliseconds.
     pub fn insert(&mut self, key: &[u8], mut value: Value, expire_at: Option<i64>) {
         let has_times = timed::arrives(&mut value);
         self.replace(key, value, expire_at);
@@ -308,7 +305,7 @@ impl Db {
         self.announce(key);
     }
 
-    /// Takes the value out of the database.
+    /// Removes a key and returns its value.
     pub fn remove(&mut self, key: &[u8]) -> Option<Value> {
         let hash = self.settle_for_write(key);
         let entry = self.tables.remove_hashed(hash, key)?;
@@ -317,7 +314,7 @@ impl Db {
         Some(entry.into_value())
     }
 
-    /// Takes the value and its time of expiry out of the database.
+    /// Removes a key and returns its value and expiry.
     pub fn take(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
         let hash = self.settle_for_write(key);
         let entry = self.tables.remove_hashed(hash, key)?;
@@ -327,13 +324,13 @@ impl Db {
         Some((entry.into_value(), expire_at))
     }
 
-    /// A copy of the value and its time of expiry; leaves no trace.
+    /// Clones a key's value and expiry without recording an access.
     pub fn duplicate(&mut self, key: &[u8]) -> Option<(Value, Option<i64>)> {
         self.live(key)
             .map(|entry| (entry.duplicate(), entry.expire_at()))
     }
 
-    /// Removes a key without looking at what it holds; says whether it was there.
+    /// Deletes a key. Returns whether it existed.
     pub fn delete(&mut self, key: &[u8]) -> bool {
         let hash = self.settle(key);
         let removed = self.tables.remove_hashed(hash, key);
@@ -344,23 +341,24 @@ impl Db {
         was_there
     }
 
-    /// Removes a key whose collection has become empty; says whether it did.
+    /// Deletes a key if its collection is empty. Returns whether it was deleted.
     pub fn remove_if_empty(&mut self, key: &[u8]) -> bool {
         let empty = self.peek(key).is_some_and(ValueRef::is_spent);
         empty && self.delete(key)
     }
 
-    /// When the key expires: `None` = no such key, `Some(None)` = never, else Unix time in milliseconds. No trace.
+    /// Returns the expiry as Unix time in milliseconds, `Some(None)` without a TTL, or `None` for a missing key. Does
+    /// not record an access.
     pub fn expire_at(&mut self, key: &[u8]) -> Option<Option<i64>> {
         self.live(key).map(|entry| entry.expire_at())
     }
 
-    /// As [`Db::expire_at`], for those who may change it: touches the access clock.
+    /// Like [`Db::expire_at`], but updates the access clock. For commands that may change the TTL.
     pub fn expire_at_to_change(&mut self, key: &[u8]) -> Option<Option<i64>> {
         self.looked_at(key).map(|entry| entry.expire_at())
     }
 
-    /// Sets or clears the time of expiry; false if there is no such key.
+    /// Sets or clears the expiry. Returns whether the key exists.
     pub fn set_expire_at(&mut self, key: &[u8], expire_at: Option<i64>) -> bool {
         let hash = self.settle_for_write(key);
         let Some(entry) = self.tables.get_mut_hashed(hash, key) else {
@@ -372,7 +370,8 @@ impl Db {
         true
     }
 
-    /// How a key is held; leaves no trace. `samples` bounds the members of a large collection that are counted (0 = all).
+    /// Describes a key without recording an access. `samples` limits how many members of a large collection are
+    /// measured (0 means all).
     pub fn details(&mut self, key: &[u8], samples: usize) -> Option<Details<'_>> {
         self.live(key).map(|entry| Details {
             address: entry.address(),
@@ -383,18 +382,19 @@ impl Db {
         })
     }
 
-    /// Whether [`Db::drain_expired`], [`Db::drain_expired_fields`] or [`Db::drain_made`] has anything to tell.
+    /// Returns whether [`Db::drain_expired`], [`Db::drain_expired_fields`] or [`Db::drain_created`] would return
+    /// anything.
     #[inline]
     pub fn has_expired(&self) -> bool {
         !self.expired.is_empty() || !self.expired_fields.is_empty() || !self.made.is_empty()
     }
 
-    /// Keys that lookups have found expired since the last call, in the order of their removal.
+    /// Returns the keys that have expired since the last call, in removal order.
     pub fn drain_expired(&mut self) -> Vec<Vec<u8>> {
         mem::take(&mut self.expired)
     }
 
-    /// The hash of `key`, after the key was removed if its time is up.
+    /// Removes `key` if it has expired, and returns its hash.
     #[inline]
     fn settle(&mut self, key: &[u8]) -> u64 {
         let hash = self.tables.hash(key);
@@ -404,7 +404,7 @@ impl Db {
         hash
     }
 
-    /// As [`Db::settle`], of a key that is about to change: a snapshot that is being taken sees it as it was.
+    /// Like [`Db::prepare_lookup`], but also saves the key to a running snapshot before it changes.
     #[inline]
     fn settle_for_write(&mut self, key: &[u8]) -> u64 {
         let hash = self.settle(key);
@@ -421,16 +421,16 @@ impl Db {
         }
     }
 
-    /// A value that files must be able to hold is about to come.
+    /// Raises the required RDB version for a value that is about to be stored.
     #[inline]
     fn note_version(&mut self, value: ValueRef<'_>) {
-        // That of fields with times is known better; see `timed`.
+        // Field TTLs are accounted for in the `field_expiry` module.
         if let ValueRef::Array(_) | ValueRef::PathHash(_) = value {
             self.rdb_version = self.rdb_version.max(value.version());
         }
     }
 
-    /// The access clock and the generation of an entry that is made now.
+    /// Returns the access clock and generation bits for a new entry.
     #[inline]
     fn stamp(&self) -> u32 {
         self.access.initial() | self.generation
@@ -491,7 +491,7 @@ impl Db {
     }
 }
 
-/// The access bits of a key after one more access, if the client's accesses count.
+/// Returns the access bits after a write, or `bits` unchanged under CLIENT NO-TOUCH.
 #[inline]
 fn touch(access: Access, touches: bool, bits: u32) -> u32 {
     if touches { access.touch(bits) } else { bits }

@@ -1,12 +1,12 @@
-//! A key with its value, in one heap block where the value is small.
+//! A key and its value, in a single allocation if the value is small.
 //!
 //! ```text
-//! | access 24 bits, kind 5, kept 1, saved 1, timed 1 | key length u32 | expiry i64, if timed | payload | key bytes | inline value bytes |
+//! | access 24 bits, repr 5, no-evict 1, generation 1, TTL 1 | key length u32 | expiry i64, if TTL | payload | key | inline value |
 //!
-//! payload   int: i64        embstr, raw: value length u32        big: Long           any collection: the handle
+//! payload   int: i64        embstr, raw: value length u32        big: LongString        any collection: the handle
 //! ```
-//! The block's size follows from these fields alone, rounded up to a size that the allocator would use anyway, so a value
-//! is overwritten in place whenever the new one fits.
+//! The block size is derived from these fields and rounded up to an allocator size class, so a value of the same class
+//! is overwritten in place.
 #![expect(
     unsafe_code,
     reason = "one pointer and one block per key instead of four"
@@ -23,9 +23,9 @@ use crate::table::Record;
 use crate::value::{Kind, Value, ValueRef};
 use crate::{StrRef, StringEncoding};
 
-/// Strings longer than this have a block of their own, so that APPEND need not copy them; bytes.
+/// Strings longer than this many bytes get a separate allocation, so that APPEND need not copy them.
 const INLINE_MAX: usize = 1280;
-/// Longest `embstr`, bytes.
+/// Maximum length of an `embstr` in bytes.
 const EMBSTR_MAX: usize = 44;
 /// Longest decimal form of an `i64`.
 const INT_DIGITS: usize = 20;
@@ -34,22 +34,22 @@ const HEADER: usize = 8;
 const TIMED: u32 = 1 << 31;
 const KIND_SHIFT: u32 = 24;
 const KINDS: u8 = 0x1f;
-/// Whether the key is never evicted.
+/// Set if the key is exempt from eviction.
 const KEPT: u32 = 1 << 29;
-/// Whether the entry belongs to the newest generation of snapshots; see `db/walk.rs`.
+/// The snapshot generation bit; see `db/walk.rs`.
 pub(crate) const SAVED: u32 = 1 << 30;
 const ACCESS: u32 = (1 << KIND_SHIFT) - 1;
-/// What the entry that takes the place of another one has of it.
+/// Header bits that carry over when an entry is replaced.
 const INHERITED: u32 = ACCESS | SAVED | KEPT;
 
-/// See the module. One pointer wide.
+/// An owning thin pointer to a key, its metadata and its value.
 #[repr(transparent)]
 pub(crate) struct Entry(NonNull<u8>);
 
-/// What depends on the list of collection types: the forms, and what is done with a payload of each.
+/// Generates `Repr` and the methods that dispatch on the collection type.
 macro_rules! forms {
     ($($name:ident $word:literal $read:ident $write:ident $create:ident;)*) => {
-        /// What the payload of a block is.
+        /// The type of an entry's payload.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[repr(u8)]
         enum Form {
@@ -72,9 +72,8 @@ macro_rules! forms {
         }
 
         impl Entry {
-            /// A key with a value.
             pub(crate) fn new(key: &[u8], value: Value, expire_at: Option<i64>, access: u32) -> Self {
-                // SAFETY: each payload is of the type that its form names.
+                // SAFETY: each payload's type matches its `Repr`.
                 unsafe {
                     match value {
                         Value::String(bytes) if bytes.len() > INLINE_MAX => {
@@ -96,11 +95,10 @@ macro_rules! forms {
                 }
             }
 
-            /// The value.
             #[inline]
             pub(crate) fn lend(&self) -> ValueRef<'_> {
                 let payload = self.payload();
-                // SAFETY: the form says what the payload is.
+                // SAFETY: `repr` identifies the payload type.
                 unsafe {
                     match self.form() {
                         Form::Int => ValueRef::String(StrRef::Int(payload.cast::<i64>().read())),
@@ -116,15 +114,14 @@ macro_rules! forms {
             }
 
             $(
-                /// The value if it is of this type, to be changed.
+                /// Borrows the value mutably if it has this type.
                 #[inline]
                 pub(crate) fn $write(&mut self) -> Option<&mut crate::$name> {
-                    // SAFETY: the form says what the payload is; the loan is exclusive.
+                    // SAFETY: `repr` identifies the payload type, and the borrow is exclusive.
                     (self.form() == Form::$name).then(|| unsafe { &mut *self.payload().cast() })
                 }
             )*
 
-            /// Takes the value out.
             pub(crate) fn into_value(self) -> Value {
                 let entry = ManuallyDrop::new(self);
                 let payload = entry.payload();
@@ -143,7 +140,6 @@ macro_rules! forms {
                 }
             }
 
-            /// A copy of the value.
             pub(crate) fn duplicate(&self) -> Value {
                 match self.lend() {
                     ValueRef::String(value) => match self.form() {
@@ -159,7 +155,7 @@ macro_rules! forms {
         impl Drop for Entry {
             fn drop(&mut self) {
                 let payload = self.payload();
-                // SAFETY: the payload is dropped once, as its form says, and then the block is freed.
+                // SAFETY: the payload is dropped once, as the type that `repr` identifies, before the block is freed.
                 unsafe {
                     match self.form() {
                         Form::Int | Form::Embstr | Form::Raw => {}
@@ -186,7 +182,7 @@ unsafe impl Record for Entry {
 }
 
 impl Entry {
-    /// A key with a string: as an integer if it is the canonical form of one.
+    /// Creates a string entry, integer-encoded if `bytes` is a canonical decimal.
     pub(crate) fn string(key: &[u8], bytes: &[u8], expire_at: Option<i64>, access: u32) -> Self {
         match canonical_int(bytes) {
             Some(n) => Entry::int(key, n, expire_at, access),
@@ -194,7 +190,7 @@ impl Entry {
         }
     }
 
-    /// A key with a string that is no integer, or shall not be one.
+    /// Creates a string entry that is never integer-encoded.
     pub(crate) fn text(key: &[u8], bytes: &[u8], expire_at: Option<i64>, access: u32) -> Self {
         if bytes.len() > INLINE_MAX {
             Entry::new(key, Value::String(bytes.to_vec()), expire_at, access)
@@ -203,15 +199,14 @@ impl Entry {
         }
     }
 
-    /// A key with an integer.
     pub(crate) fn int(key: &[u8], n: i64, expire_at: Option<i64>, access: u32) -> Self {
         let entry = Entry::allocate(key, Form::Int, 0, expire_at, access);
-        // SAFETY: the payload of this form is an i64.
+        // SAFETY: the payload of `Repr::Int` is an i64.
         unsafe { entry.payload().cast::<i64>().write(n) };
         entry
     }
 
-    /// A key with bytes that were edited: `raw` whatever they are.
+    /// Creates a string entry with the `raw` encoding, as after an in-place edit.
     pub(crate) fn raw(key: &[u8], bytes: Vec<u8>, expire_at: Option<i64>, access: u32) -> Self {
         if bytes.len() > INLINE_MAX {
             Entry::new(key, Value::String(bytes), expire_at, access)
@@ -223,7 +218,7 @@ impl Entry {
     fn inline(key: &[u8], bytes: &[u8], raw: bool, expire_at: Option<i64>, access: u32) -> Self {
         let form = if raw { Form::Raw } else { Form::Embstr };
         let entry = Entry::allocate(key, form, bytes.len(), expire_at, access);
-        // SAFETY: the block has room for the value behind the key.
+        // SAFETY: the block has space for the value after the key.
         unsafe {
             entry
                 .inline_start()
@@ -233,7 +228,7 @@ impl Entry {
     }
 
     /// # Safety
-    /// `T` is the payload type of `form`.
+    /// `T` must be the payload type of `repr`.
     unsafe fn holding<T>(
         key: &[u8],
         form: Form,
@@ -243,12 +238,12 @@ impl Entry {
     ) -> Self {
         debug_assert_eq!(form.payload_size(), size_of::<T>());
         let entry = Entry::allocate(key, form, 0, expire_at, access);
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees the payload type.
         unsafe { entry.payload().cast::<T>().write(value) };
         entry
     }
 
-    /// A block whose payload is still to be written.
+    /// Allocates an entry. The caller must initialize the payload.
     fn allocate(
         key: &[u8],
         form: Form,
@@ -282,28 +277,26 @@ impl Entry {
         }
     }
 
-    /// The key.
     #[inline]
     pub(crate) fn key(&self) -> &[u8] {
-        // SAFETY: the block holds as many bytes of key as its header says.
+        // SAFETY: the header holds the length of the key in the block.
         unsafe { slice::from_raw_parts(self.key_start(), self.key_len()) }
     }
 
-    /// Unix time in milliseconds; none = lives for ever.
+    /// Returns the expiry as Unix time in milliseconds, if any.
     #[inline]
     pub(crate) fn expire_at(&self) -> Option<i64> {
-        // SAFETY: a timed block holds its expiry behind the header.
+        // SAFETY: with `HAS_TTL` set, the expiry follows the header.
         self.is_timed()
             .then(|| unsafe { self.0.cast::<i64>().add(1).read() })
     }
 
-    /// Whether its time is up.
     #[inline]
     pub(crate) fn is_over(&self, now_ms: i64) -> bool {
         self.expire_at().is_some_and(|at| at <= now_ms)
     }
 
-    /// Another time of expiry; the block moves when there was none before or is none now.
+    /// Sets the expiry. Adding or removing a TTL reallocates the entry.
     pub(crate) fn set_expire_at(&mut self, expire_at: Option<i64>) {
         if let (true, Some(at)) = (self.is_timed(), expire_at) {
             // SAFETY: as in `expire_at`.
@@ -313,61 +306,58 @@ impl Entry {
         }
     }
 
-    /// 24 bits that the access policy reads and writes.
+    /// Returns the 24 LRU or LFU bits.
     #[inline]
     pub(crate) fn access(&self) -> u32 {
         self.word() & ACCESS
     }
 
-    /// See [`Entry::access`]. Writes only what changes, to leave the cache line clean.
+    /// Sets the access bits. Skips redundant writes to keep the cache line clean.
     #[inline]
     pub(crate) fn set_access(&mut self, access: u32) {
         let word = (self.word() & !ACCESS) | (access & ACCESS);
         if word != self.word() {
-            // SAFETY: the block begins with this word.
+            // SAFETY: the block starts with this word.
             unsafe { self.0.cast::<u32>().write(word) };
         }
     }
 
-    /// The generation bit, in place ([`SAVED`] or 0).
+    /// Returns the unshifted generation bit: [`GENERATION`] or 0.
     #[inline]
     pub(crate) fn generation(&self) -> u32 {
         self.word() & SAVED
     }
 
-    /// All that the entry that takes its place has of it.
+    /// Returns the header bits that a replacement entry inherits.
     #[inline]
     pub(crate) fn stamp(&self) -> u32 {
         self.word() & INHERITED
     }
 
-    /// Whether the key is never evicted.
     #[inline]
     pub(crate) fn is_kept(&self) -> bool {
         self.word() & KEPT != 0
     }
 
-    /// As [`Entry::is_kept`], in place.
+    /// Returns the unshifted no-evict bit.
     #[inline]
     pub(crate) fn kept(&self) -> u32 {
         self.word() & KEPT
     }
 
-    /// See [`Entry::is_kept`].
     pub(crate) fn set_kept(&mut self, is_kept: bool) {
         let word = (self.word() & !KEPT) | if is_kept { KEPT } else { 0 };
-        // SAFETY: the block begins with this word.
+        // SAFETY: the block starts with this word.
         unsafe { self.0.cast::<u32>().write(word) };
     }
 
-    /// See [`Entry::generation`].
     pub(crate) fn set_generation(&mut self, generation: u32) {
         let word = (self.word() & !SAVED) | (generation & SAVED);
-        // SAFETY: the block begins with this word.
+        // SAFETY: the block starts with this word.
         unsafe { self.0.cast::<u32>().write(word) };
     }
 
-    /// What OBJECT ENCODING says of a string.
+    /// Returns a string's encoding, for OBJECT ENCODING.
     pub(crate) fn string_encoding(&self) -> Option<StringEncoding> {
         match self.form() {
             Form::Int => Some(StringEncoding::Int),
@@ -377,19 +367,19 @@ impl Entry {
         }
     }
 
-    /// The type of the value.
     pub(crate) fn kind(&self) -> Kind {
         self.lend().kind()
     }
 
-    /// The string if it has a block of its own, to be changed.
+    /// Borrows the string mutably if it is allocated separately.
     #[inline]
     pub(crate) fn long_mut(&mut self) -> Option<&mut Long> {
-        // SAFETY: the form says what the payload is; the loan is exclusive.
+        // SAFETY: `repr` identifies the payload type, and the borrow is exclusive.
         (self.form() == Form::Big).then(|| unsafe { &mut *self.payload().cast() })
     }
 
-    /// Writes a string over a string without a new block; false if it does not fit or the key must change its expiry.
+    /// Overwrites an inline string in place. Returns `false` if the new value needs a different size class or
+    /// representation.
     #[inline]
     pub(crate) fn overwrite(&mut self, bytes: &[u8]) -> bool {
         let form = self.form();
@@ -409,7 +399,7 @@ impl Entry {
         } else {
             Form::Embstr
         };
-        // SAFETY: the block is as large as the new lengths say, and the loan is exclusive.
+        // SAFETY: the new length yields the same block size, and the borrow is exclusive.
         unsafe {
             let word = (self.word() & (INHERITED | TIMED)) | u32::from(form as u8) << KIND_SHIFT;
             self.0.cast::<u32>().write(word);
@@ -420,26 +410,26 @@ impl Entry {
         true
     }
 
-    /// Writes an integer over an integer; false if the value is not one.
+    /// Overwrites an integer in place. Returns `false` if the value is not integer-encoded.
     #[inline]
     pub(crate) fn overwrite_int(&mut self, n: i64) -> bool {
         let is_int = self.form() == Form::Int;
         if is_int {
-            // SAFETY: the payload of this form is an i64.
+            // SAFETY: the payload of `Repr::Int` is an i64.
             unsafe { self.payload().cast::<i64>().write(n) };
         }
         is_int
     }
 
-    /// Bytes of its block, without what a collection or a big string holds beside it.
+    /// Returns the block size in bytes, excluding the value's separate allocations.
     pub(crate) fn block_memory(&self) -> usize {
         self.layout().size()
     }
 
-    /// Bytes that the value holds beside the block; members of a large collection are counted by a sample (0 = all).
+    /// Returns the bytes that the value owns outside the block, estimated from `samples` members (0 means all).
     pub(crate) fn heap_memory(&self, samples: usize) -> usize {
         match self.lend() {
-            // SAFETY: the form says what the payload is.
+            // SAFETY: `repr` identifies the payload type.
             ValueRef::String(_) if self.form() == Form::Big => unsafe {
                 (*self.payload().cast::<Long>()).memory()
             },
@@ -447,16 +437,16 @@ impl Entry {
         }
     }
 
-    /// Where its block stands, for people.
+    /// Returns the block's address, for debugging output.
     pub(crate) fn address(&self) -> usize {
         self.0.as_ptr().addr()
     }
 
-    /// Moves everything into a block with or without room for an expiry.
+    /// Reallocates the block to add or remove the expiry field.
     fn rebuild(&mut self, expire_at: Option<i64>) {
         let (form, inline) = (self.form(), self.inline_len());
         let new = Entry::allocate(self.key(), form, inline, expire_at, self.stamp());
-        // SAFETY: payload and inline bytes are moved bit by bit; the old block is freed without dropping them.
+        // SAFETY: the payload and inline bytes are moved bitwise; the old block is freed without dropping them.
         unsafe {
             ptr::copy_nonoverlapping(self.payload(), new.payload(), form.payload_size());
             ptr::copy_nonoverlapping(self.inline_start(), new.inline_start(), inline);
@@ -467,13 +457,13 @@ impl Entry {
 
     #[inline]
     fn word(&self) -> u32 {
-        // SAFETY: the block begins with this word.
+        // SAFETY: the block starts with this word.
         unsafe { self.0.cast::<u32>().read() }
     }
 
     #[inline]
     fn form(&self) -> Form {
-        // SAFETY: the bits are those of a form: `allocate` and `overwrite` write no others.
+        // SAFETY: `allocate` and `overwrite` store only valid `Repr` values in these bits.
         unsafe { std::mem::transmute::<u8, Form>((self.word() >> KIND_SHIFT) as u8 & KINDS) }
     }
 
@@ -491,7 +481,7 @@ impl Entry {
     #[inline]
     fn inline_len(&self) -> usize {
         match self.form() {
-            // SAFETY: the payload of these forms is the length.
+            // SAFETY: the payload of an inline string is its length.
             Form::Embstr | Form::Raw => unsafe { self.payload().cast::<u32>().read() as usize },
             _ => 0,
         }
@@ -518,11 +508,11 @@ impl Entry {
 
     #[inline]
     fn inline_bytes(&self) -> &[u8] {
-        // SAFETY: the block holds as many bytes of value as its payload says.
+        // SAFETY: the payload holds the length of the inline value.
         unsafe { slice::from_raw_parts(self.inline_start(), self.inline_len()) }
     }
 
-    /// Bytes of the block, which holds small values.
+    /// Returns the block size in bytes, including any inline value.
     #[inline]
     pub(crate) fn size(&self) -> usize {
         self.layout().size()
@@ -551,7 +541,7 @@ impl fmt::Debug for Entry {
     }
 }
 
-/// The integer whose canonical decimal form these bytes are.
+/// Parses `bytes` if they are the canonical decimal form of an `i64`.
 #[inline]
 pub(crate) fn canonical_int(bytes: &[u8]) -> Option<i64> {
     let digits = bytes.strip_prefix(b"-").unwrap_or(bytes);
@@ -574,7 +564,7 @@ pub(crate) fn canonical_int(bytes: &[u8]) -> Option<i64> {
     }
 }
 
-/// Bytes of a block: multiples of 8 up to 64, of 16 up to 128, then four sizes to each doubling.
+/// Returns the block's size class: multiples of 8 up to 64, of 16 up to 128, then four classes per doubling.
 #[inline]
 fn block_size(form: Form, key: usize, inline: usize, timed: bool) -> usize {
     let used = HEADER + if timed { 8 } else { 0 } + form.payload_size() + key + inline;

@@ -3,15 +3,15 @@
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
-/// Bytes of a `[...]` beyond which it is written anew: every byte there is, escaped, between brackets.
+/// Length above which a `[...]` class is normalized: all 256 bytes, escaped, plus the brackets.
 const CLASS_MAX: usize = 2 * 256 + 2;
 
-/// A pattern that many texts are matched against: what each costs is bounded by its own length, however long the pattern is.
+/// A preprocessed pattern. The cost of a match is bounded by the length of the text, however long the pattern is.
 #[derive(Debug, Clone)]
 pub struct Glob<'a>(Cow<'a, [u8]>);
 
 impl<'a> Glob<'a> {
-    /// Reads the pattern once. In a long one, stars in a row become one and long classes short.
+    /// Preprocesses a long pattern by collapsing consecutive stars and normalizing long classes.
     pub fn new(pattern: impl Into<Cow<'a, [u8]>>) -> Self {
         let pattern = pattern.into();
         if pattern.len() <= CLASS_MAX {
@@ -34,22 +34,22 @@ impl<'a> Glob<'a> {
         Glob(Cow::Owned(short))
     }
 
-    /// As [`matches()`].
+    /// Returns whether `text` matches; see [`matches()`].
     #[inline]
     pub fn matches(&self, text: &[u8]) -> bool {
         matches(&self.0, text)
     }
 }
 
-/// Whether `text` matches `pattern` as Redis's `stringmatchlen` decides: `*`, `?`, `[a-z]`, `[^a]`, `\x`.
-/// Never recurses, at most `pattern.len() * text.len()` steps.
+/// Matches `text` against `pattern` like Redis's `stringmatchlen`: `*`, `?`, `[a-z]`, `[^a]`, `\x`. Does not recurse
+/// and takes at most `pattern.len() * text.len()` steps.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    // In Redis no pattern but the empty one matches the empty text; commands that take `*` for "all" say so themselves.
+    // In Redis, only the empty pattern matches the empty string. Commands special-case `*` themselves.
     if text.is_empty() {
         return pattern.is_empty();
     }
     let (mut p, mut t) = (0, 0);
-    // Behind the last star: where the pattern goes on, and how much of the text the star has taken.
+    // Backtracking point: the pattern and text positions after the last star.
     let mut star: Option<(usize, usize)> = None;
     loop {
         match pattern.get(p) {
@@ -72,7 +72,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
             }
             _ => {}
         }
-        // Only the last star can take more: whatever an earlier one took is right for some match, if there is any.
+        // Backtracking to the last star is enough: if a match exists, one exists with the earlier stars unchanged.
         match star {
             Some((behind, taken)) if taken < text.len() => {
                 star = Some((behind, taken + 1));
@@ -83,7 +83,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// How long the first element of `pattern` is, and whether it matches `byte`. `pattern` is not empty.
+/// Returns the length of the first element of the non-empty `pattern`, and whether it matches `byte`.
 fn element(pattern: &[u8], byte: u8) -> (usize, bool) {
     match pattern {
         [b'?', ..] => (1, true),
@@ -94,15 +94,15 @@ fn element(pattern: &[u8], byte: u8) -> (usize, bool) {
     }
 }
 
-/// As [`element`], for a `[...]`.
+/// Like [`element`], for a `[...]` class.
 fn class(pattern: &[u8], byte: u8) -> (usize, bool) {
     let mut is_listed = false;
     let (length, is_negated) = read_class(pattern, |range| is_listed |= range.contains(&byte));
     (length, is_listed != is_negated)
 }
 
-/// Shows what the `[...]` at the start of `pattern` lists; returns its length, and whether it is negated. One that does not close
-/// ends with the pattern.
+/// Visits the ranges of the class at the start of `pattern`. Returns its length and whether it is negated. An unclosed
+/// class extends to the end of the pattern.
 fn read_class(pattern: &[u8], mut visit: impl FnMut(RangeInclusive<u8>)) -> (usize, bool) {
     let is_negated = pattern.get(1) == Some(&b'^');
     let mut i = if is_negated { 2 } else { 1 };
@@ -184,7 +184,7 @@ mod tests {
         assert!(!matches(&[pattern, b"b".to_vec()].concat(), &text));
     }
 
-    /// What Redis's rules say, without thought for time.
+    /// A naive recursive reference implementation.
     fn slowly(pattern: &[u8], text: &[u8]) -> bool {
         match (pattern, text) {
             ([], text) => text.is_empty(),

@@ -1,8 +1,8 @@
-//! Hash values: a listpack of fields and values in turn, or a table.
+//! Hash values: a listpack of alternating fields and values, or a hash table. Conversions are one-way.
 //!
 //! ```text
-//! listpack ──(too many fields, or a field or value too long)──▶ hashtable, for good
-//!     └───────────(a field gets a time to live)──────────────────────┴─────▶ `timed`, for good: times.rs is about these
+//! listpack ──(too many fields, or a field or value too long)──▶ hashtable
+//!     └───────────(a field gets a TTL)───────────────────────────────┴─────▶ TtlHash (see ttl.rs)
 //! ```
 
 mod fields;
@@ -21,21 +21,21 @@ use crate::packed::{Form, FormMut, Packed};
 use crate::set::choose;
 use crate::{Listpack, Pair, Rng, Spread, StrRef, Table, Thresholds, listpack, table};
 
-/// Picking single fields of a table beats walking through it as long as fewer than one in this many are wanted.
+/// Random draws beat a full scan when fewer than one in this many fields is requested.
 const SPARSE: usize = 3;
 
 /// A map from byte strings to byte strings.
 #[derive(Debug, Clone)]
 pub struct Hash(Packed<Timed, Packed<Table<Pair>>>);
 
-/// Which form a hash has, to be read.
+/// A borrowed view of a hash's encoding.
 enum Shape<'a> {
     Pack(&'a Listpack),
     Table(&'a Table<Pair>),
     Timed(&'a Timed),
 }
 
-/// The same, to be changed.
+/// A mutable view of a hash's encoding.
 enum ShapeMut<'a> {
     Pack(&'a mut Listpack),
     Table(&'a mut Table<Pair>),
@@ -52,8 +52,7 @@ impl Default for Hash {
 }
 
 impl Hash {
-    /// A hash from a listpack of fields and values, as an RDB file holds one: none if a field occurs twice or has no value
-    /// or there is none.
+    /// Builds a hash from an RDB listpack. Returns `None` if it is empty, or a field is duplicated or lacks a value.
     pub fn from_listpack(pack: Listpack, limits: &Thresholds, rng: &mut Rng) -> Option<Self> {
         let len = pack.len();
         if len == 0 || len % 2 == 1 || !pack.all_differ(2) {
@@ -65,7 +64,7 @@ impl Hash {
         Some(hash)
     }
 
-    /// Number of fields, those included whose time is up and that were not taken out yet.
+    /// Returns the number of fields, including expired ones not yet removed.
     #[inline]
     pub fn len(&self) -> usize {
         match self.shape() {
@@ -75,7 +74,6 @@ impl Hash {
         }
     }
 
-    /// Whether nothing is left, so that the key must go.
     #[inline]
     pub fn is_empty(&self) -> bool {
         match self.shape() {
@@ -85,7 +83,7 @@ impl Hash {
         }
     }
 
-    /// What OBJECT ENCODING calls the form.
+    /// Returns the name reported by OBJECT ENCODING.
     pub fn encoding(&self) -> &'static str {
         match self.shape() {
             Shape::Pack(_) => "listpack",
@@ -94,7 +92,7 @@ impl Hash {
         }
     }
 
-    /// Fields and values in Redis's format, if it holds them so.
+    /// Returns the listpack bytes, if the hash has that encoding.
     pub fn packed(&self) -> Option<&[u8]> {
         match self.shape() {
             Shape::Pack(pack) => Some(pack.as_bytes()),
@@ -102,7 +100,7 @@ impl Hash {
         }
     }
 
-    /// How the fields are spread over the buckets of a table; none while they are packed.
+    /// Returns hash table statistics, or `None` for packed encodings.
     pub fn spread(&self, counted: bool) -> Option<Spread> {
         match self.shape() {
             Shape::Table(table) => Some(table.spread(counted)),
@@ -111,7 +109,7 @@ impl Hash {
         }
     }
 
-    /// Bytes on the heap; fields of a table are counted by a sample of at most `samples` (0 = all).
+    /// Returns heap usage in bytes, estimated from at most `samples` fields (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
         match self.shape() {
             Shape::Pack(pack) => pack.memory(),
@@ -125,8 +123,8 @@ impl Hash {
         }
     }
 
-    /// Prepares for `count` more fields, fields and values at most `longest` bytes long: leaves the packed form if they
-    /// could never fit. What Redis does before it sets the arguments of an HSET.
+    /// Converts to a table up front if `count` fields with strings of up to `longest` bytes cannot fit the packed
+    /// encoding, as Redis does for HSET.
     #[inline]
     pub fn expect(&mut self, count: usize, longest: usize, limits: &Thresholds, rng: &mut Rng) {
         let fits =
@@ -138,7 +136,6 @@ impl Hash {
         }
     }
 
-    /// The value of a field.
     #[inline]
     pub fn get(&self, field: &[u8]) -> Option<StrRef<'_>> {
         match self.shape() {
@@ -151,7 +148,6 @@ impl Hash {
         }
     }
 
-    /// Whether there is such a field.
     #[inline]
     pub fn contains(&self, field: &[u8]) -> bool {
         match self.shape() {
@@ -161,7 +157,7 @@ impl Hash {
         }
     }
 
-    /// Sets a field, which has no time to live then; true if it is new.
+    /// Sets a field and clears its TTL. Returns whether it is new.
     pub fn set(&mut self, field: &[u8], value: &[u8], limits: &Thresholds, rng: &mut Rng) -> bool {
         self.expect(0, field.len().max(value.len()), limits, rng);
         match self.shape_mut() {
@@ -189,7 +185,7 @@ impl Hash {
         }
     }
 
-    /// Takes a field out; false if it was not there.
+    /// Removes a field. Returns whether it existed.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         match self.shape_mut() {
             ShapeMut::Pack(pack) => pack
@@ -200,7 +196,7 @@ impl Hash {
         }
     }
 
-    /// All fields with their values.
+    /// Iterates over the unexpired fields and their values.
     pub fn iter(&self) -> Iter<'_> {
         match self.shape() {
             Shape::Pack(pack) => Iter::Pack(pack.iter()),
@@ -209,8 +205,8 @@ impl Hash {
         }
     }
 
-    /// Visits some fields and returns the next cursor, 0 at the end; a packed form is visited in one go. A field that is
-    /// there from the first call (cursor 0) to the last is visited, unless the hash leaves its packed form before.
+    /// Visits some fields and returns the next cursor, or 0 at the end. A packed hash is visited in one call. A field
+    /// that exists throughout the scan is visited, unless the encoding changes first.
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(StrRef<'_>, StrRef<'_>)) -> u64 {
         match self.shape() {
             Shape::Table(table) => table.scan(cursor, &mut |pair| {
@@ -231,7 +227,7 @@ impl Hash {
         }
     }
 
-    /// A field chosen with equal chances.
+    /// Returns a uniformly random field.
     pub fn random(&self, rng: &mut Rng) -> Option<Entry<'_>> {
         match self.shape() {
             Shape::Pack(pack) if pack.is_empty() => None,
@@ -251,7 +247,7 @@ impl Hash {
         }
     }
 
-    /// Visits `count` different fields (or all if there are fewer), every such choice having the same chance.
+    /// Visits a uniform sample of `count` distinct fields, or all if there are fewer.
     pub fn sample<'a>(&'a self, count: usize, rng: &mut Rng, visit: &mut dyn FnMut(Entry<'a>)) {
         let (table, due) = match self.shape() {
             Shape::Pack(_) => (None, 0),
@@ -313,11 +309,9 @@ impl Hash {
 /// See [`Hash::iter`].
 #[derive(Debug, Clone)]
 pub enum Iter<'a> {
-    /// Of a listpack.
     Pack(listpack::Iter<'a>),
-    /// Of a table.
     Table(table::Iter<'a, Pair>),
-    /// Where fields may have times: those whose time is up are left out.
+    /// Skips fields that have expired at the given time.
     Timed(i64, timed::Iter<'a>),
 }
 
@@ -350,7 +344,7 @@ fn entry(pair: &Pair) -> Entry<'_> {
     (StrRef::Bytes(pair.key()), StrRef::Bytes(pair.value()))
 }
 
-/// Bytes of the pairs, from the average of the first `samples` (0 = all).
+/// Estimates the memory of all pairs from the first `samples` (0 means all).
 fn pairs_memory(table: &Table<Pair>, samples: usize) -> usize {
     let looked_at = if samples == 0 {
         table.len()

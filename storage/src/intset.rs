@@ -1,9 +1,9 @@
-//! A sorted array of integers in Redis's `intset` format, which RDB files hold as it is.
+//! A sorted integer array in Redis's `intset` format, stored verbatim in RDB files.
 //!
 //! ```text
 //! | width u32: 2, 4 or 8 | count u32 | integers, ascending, `width` bytes each |          all little endian
 //! ```
-//! All integers have the width of the widest one ever added; it never shrinks.
+//! The width is that of the widest integer ever added; it never shrinks.
 
 use std::cmp::Ordering;
 
@@ -11,7 +11,7 @@ use crate::{Blob, Rng};
 
 const HEADER: usize = 8;
 
-/// See the module. One pointer wide.
+/// A sorted set of integers, one pointer wide.
 #[derive(Debug, Clone)]
 pub struct Intset(Blob);
 
@@ -22,12 +22,11 @@ impl Default for Intset {
 }
 
 impl Intset {
-    /// No integers.
     pub fn new() -> Self {
         Intset(Blob::from_slice(&[2, 0, 0, 0, 0, 0, 0, 0]))
     }
 
-    /// A set from its bytes as found in an RDB file or a DUMP: none if they are not a well-formed one.
+    /// Parses an intset from an RDB file or DUMP payload. Returns `None` if it is malformed.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (head, body) = bytes.split_at_checked(HEADER)?;
         let width = word(head, 0) as usize;
@@ -41,38 +40,35 @@ impl Intset {
         is_sorted.then_some(set)
     }
 
-    /// The bytes of the format.
+    /// Returns the serialized form.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_slice()
     }
 
-    /// How many integers.
     #[inline]
     pub fn len(&self) -> usize {
         word(self.as_bytes(), 4) as usize
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The integer at `index` of the ascending order.
+    /// Returns the `index`-th smallest integer.
     pub fn get(&self, index: usize) -> Option<i64> {
         (index < self.len()).then(|| self.at(index))
     }
 
-    /// In ascending order.
+    /// Iterates in ascending order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = i64> + ExactSizeIterator + '_ {
         (0..self.len()).map(|index| self.at(index))
     }
 
-    /// Whether `n` is in the set.
     pub fn contains(&self, n: i64) -> bool {
         width_of(n) <= self.width() && self.find(n).is_ok()
     }
 
-    /// Adds an integer; false if it was there.
+    /// Adds an integer. Returns whether it is new.
     pub fn add(&mut self, n: i64) -> bool {
         let width = width_of(n);
         if width > self.width() {
@@ -88,7 +84,7 @@ impl Intset {
         true
     }
 
-    /// Takes an integer out; false if it was not there.
+    /// Removes an integer. Returns whether it existed.
     pub fn remove(&mut self, n: i64) -> bool {
         if width_of(n) > self.width() {
             return false;
@@ -103,12 +99,12 @@ impl Intset {
         true
     }
 
-    /// An integer chosen with equal chances.
+    /// Returns a uniformly random integer.
     pub fn random(&self, rng: &mut Rng) -> Option<i64> {
         (!self.is_empty()).then(|| self.at(rng.below(self.len())))
     }
 
-    /// Bytes on the heap.
+    /// Returns heap usage in bytes.
     pub fn memory(&self) -> usize {
         self.0.memory()
     }
@@ -123,7 +119,7 @@ impl Intset {
         read(&self.as_bytes()[HEADER..], self.width(), index)
     }
 
-    /// Where `n` is, or where it belongs. Appending in ascending order, the usual way to fill one, costs one comparison.
+    /// Binary search, with a one-comparison fast path for appending in ascending order.
     fn find(&self, n: i64) -> Result<usize, usize> {
         let (body, width) = (&self.as_bytes()[HEADER..], self.width());
         let (mut low, mut high) = (0, self.len());

@@ -1,8 +1,8 @@
-//! The keyspace of one shard: what a key holds, when it expires, what is evicted.
+//! The keyspace of one shard: values, expiry and eviction.
 //!
 //! ```text
 //!            Databases ──── Db 0..15 ──── table of entries (key, value, expiry, access clock),
-//!                                            │       or one for each slot
+//!                                            │       or one table per slot
 //!                 ┌──────────┬───────────┬───┴──────┬──────────┬─────────────┬───────────┐
 //!              string      List         Set       Hash       Zset         Stream       Array    VectorSet
 //!                        (listpacks) (intset,   (listpack, (listpack,    (nodes,      (slices)   (graph)
@@ -10,10 +10,11 @@
 //!                                     table)
 //! ```
 //!
-//! A string may hold a `hyperloglog`, and a `path_hash` has a Hash for each of its paths. Beside the keyspace stand the formats
-//! (`rdb`, `aof`), the disk they are written to (`disk`), and the `vault`, which holds what a node must not forget of its cluster.
+//! A string may hold a `hyperloglog`, and a `path_hash` has one Hash per path. The crate also contains the file formats
+//! (`rdb`, `aof`), a file system abstraction (`disk`), and the `meta_store`, which persists a node's cluster state.
 //!
-//! Architecture invariant: `storage` knows no socket, no RESP connection and no cluster. Time and randomness are arguments.
+//! Architecture invariant: `storage` does not depend on sockets, RESP connections or the cluster. Time and randomness
+//! are passed in as arguments.
 
 pub mod access;
 pub mod aof;

@@ -1,7 +1,7 @@
-//! Lists: one listpack while they are small, a chain of listpacks beyond `list-max-listpack-size`.
+//! Lists: a single listpack while small, and a quicklist beyond `list-max-listpack-size`.
 //!
-//! Redis's rules say when OBJECT ENCODING changes. The nodes of a chain are smaller than Redis's, though: a push at the front
-//! moves every byte of its node, so a node holds 1 KiB where Redis's hold 8.
+//! OBJECT ENCODING changes at the same thresholds as in Redis. Quicklist nodes hold 1 KiB rather than Redis's 8 KiB,
+//! because a push at the front moves the entire node.
 
 mod nodes;
 
@@ -10,12 +10,12 @@ use std::collections::VecDeque;
 use crate::listpack::{At, Listpack};
 use crate::{StrRef, Thresholds};
 
-/// Bytes of a node of a chain.
+/// Target size of a quicklist node in bytes.
 const NODE_BYTES: usize = 1024;
-/// Bytes of a listpack that is bounded by a number of elements only.
+/// Size cap in bytes for a listpack whose configured limit is an element count.
 const SAFETY_BYTES: usize = 8192;
 
-/// See the module. Two words.
+/// A list value, two words wide.
 #[derive(Debug, Clone)]
 pub enum List {
     /// `listpack`
@@ -40,14 +40,14 @@ pub enum End {
     Right,
 }
 
-/// `list-max-listpack-size` resolved.
+/// The limits derived from `list-max-listpack-size`.
 #[derive(Debug, Clone, Copy)]
 struct Bound {
     bytes: usize,
     elements: usize,
 }
 
-/// Where an element stands: its node, and its place there.
+/// An element's node and its offset within the node.
 #[derive(Debug, Clone, Copy)]
 struct Spot {
     node: usize,
@@ -61,7 +61,6 @@ impl Default for List {
 }
 
 impl List {
-    /// Number of elements.
     pub fn len(&self) -> usize {
         match self {
             List::Packed(pack) => pack.len(),
@@ -69,7 +68,6 @@ impl List {
         }
     }
 
-    /// Whether nothing is left, so that the key must go.
     pub fn is_empty(&self) -> bool {
         match self {
             List::Packed(pack) => pack.is_empty(),
@@ -77,7 +75,7 @@ impl List {
         }
     }
 
-    /// What OBJECT ENCODING says.
+    /// Returns the name reported by OBJECT ENCODING.
     pub fn encoding(&self) -> &'static str {
         match self {
             List::Packed(_) => "listpack",
@@ -85,7 +83,7 @@ impl List {
         }
     }
 
-    /// Bytes on the heap.
+    /// Returns heap usage in bytes.
     pub fn memory(&self) -> usize {
         match self {
             List::Packed(pack) => pack.memory(),
@@ -96,7 +94,7 @@ impl List {
         }
     }
 
-    /// Elements of so many bytes in all are about to be pushed: a list that will not stay small becomes a chain at once.
+    /// Converts to a quicklist up front if pushing `elements` elements of `bytes` total bytes would exceed the limits.
     pub fn expect(&mut self, elements: usize, bytes: usize, limits: &Thresholds) {
         if let List::Packed(pack) = self {
             let bound = Bound::of(limits);
@@ -106,8 +104,8 @@ impl List {
         }
     }
 
-    /// Adds an element that [`List::expect`] knows of. As in Redis, what the listpack adds to the bytes of the elements does
-    /// not count here; but it must not be most of what there is, for adding in front moves all of it.
+    /// Pushes an element accounted for by [`List::prepare_insert`]. As in Redis, listpack overhead does not count
+    /// towards the limit, but the size is capped at twice the limit because a front push moves all of it.
     #[inline]
     pub fn push_expected(&mut self, end: End, element: &[u8], limits: &Thresholds) {
         match self {
@@ -137,7 +135,7 @@ impl List {
         }
     }
 
-    /// Takes the element at one end and shows it to `take`; none if there is none.
+    /// Pops an element and passes it to `take`. Returns `None` if the list is empty.
     #[inline]
     pub fn pop<T>(
         &mut self,
@@ -153,13 +151,13 @@ impl List {
         taken
     }
 
-    /// Element number `index` from the head.
+    /// Returns the element at `index`, counted from the head.
     pub fn get(&self, index: usize) -> Option<StrRef<'_>> {
         let spot = self.seek(index)?;
         Some(self.nodes_get(spot.node)?.get(spot.at))
     }
 
-    /// The elements from number `index` on, towards the tail.
+    /// Iterates from `index` towards the tail.
     pub fn iter_from(&self, index: usize) -> Iter<'_> {
         Iter {
             list: self,
@@ -168,7 +166,7 @@ impl List {
         }
     }
 
-    /// The elements from number `index` on, towards the head.
+    /// Iterates from `index` towards the head.
     pub fn iter_back_from(&self, index: usize) -> Iter<'_> {
         Iter {
             list: self,
@@ -177,12 +175,12 @@ impl List {
         }
     }
 
-    /// All elements, head to tail.
+    /// Iterates from head to tail.
     pub fn iter(&self) -> Iter<'_> {
         self.iter_from(0)
     }
 
-    /// Replaces element number `index`; false if there is none.
+    /// Replaces the element at `index`. Returns `false` if it is out of range.
     pub fn set(&mut self, index: usize, element: &[u8], limits: &Thresholds) -> bool {
         let Some(spot) = self.seek(index) else {
             return false;
@@ -204,7 +202,7 @@ impl List {
         true
     }
 
-    /// Inserts beside the first element equal to `pivot`; false if there is none.
+    /// Inserts before or after the first element equal to `pivot`. Returns `false` if there is none.
     pub fn insert(
         &mut self,
         before: bool,
@@ -240,7 +238,7 @@ impl List {
         true
     }
 
-    /// Removes up to `most` elements equal to `element`, from the head or from the tail; returns how many.
+    /// Removes up to `limit` occurrences of `element`, starting at end `from`. Returns their count.
     pub fn remove(&mut self, from: End, most: usize, element: &[u8], limits: &Thresholds) -> usize {
         let mut removed = 0;
         let count = self.node_count();
@@ -264,7 +262,7 @@ impl List {
         removed
     }
 
-    /// Keeps the elements of `range` alone.
+    /// Keeps only the elements in `range`.
     pub fn trim(&mut self, range: std::ops::Range<usize>, limits: &Thresholds) {
         let tail = self.len() - range.end;
         match self {
@@ -320,7 +318,7 @@ impl List {
         }
     }
 
-    /// A chain that has shrunk to half of what a listpack may hold becomes one: half, so that it does not flip back at once.
+    /// Converts back to a listpack at half the limit. The hysteresis prevents repeated conversions.
     fn pack_if_small(&mut self, limits: &Thresholds) {
         let List::Chain(chain) = self else { return };
         let bound = Bound::of(limits);
@@ -469,7 +467,7 @@ impl Bound {
         }
     }
 
-    /// Whether one more element of this many bytes fits, counted as Redis counts.
+    /// Returns whether one more element of `length` bytes fits, by Redis's accounting.
     fn admits(self, pack: &Listpack, length: usize) -> bool {
         pack.size() + length <= self.bytes
             && (self.elements == usize::MAX || pack.len() < self.elements)
@@ -512,7 +510,7 @@ fn remove_from(pack: &mut Listpack, from: End, most: usize, element: &[u8]) -> u
             };
             continue;
         }
-        // Towards the head the places before `at` stay; towards the tail the next element takes this place.
+        // Offsets before `at` stay valid, and the following element moves to `at`.
         next = if from == End::Left {
             None
         } else {

@@ -1,17 +1,17 @@
-//! A sequence of short strings and integers in Redis's `listpack` format, which RDB files hold as it is.
+//! A sequence of short strings and integers in Redis's `listpack` format, stored verbatim in RDB files.
 //!
 //! ```text
-//! | bytes in all u32 | elements u16, 65535 = count them | element ... | 0xff |        all little endian
+//! | total bytes u32 | element count u16, 65535 = unknown | element ... | 0xff |        all little endian
 //!
-//! element   | kind, and length or value | the rest of it | length of these, to be read backwards |
+//! element   | encoding, with length or value | data | backlen: size of both, read backwards |
 //!
 //! 0vvvvvvv                  0..127                     11110000 length u32    string
 //! 10llllll                  string below 64 bytes      11110001 i16
 //! 110vvvvv vvvvvvvv         -4096..4095                11110010 i24
 //! 1110llll llllllll         string below 4096 bytes    11110011 i32     11110100 i64
 //! ```
-//! A string that is the canonical decimal form of an `i64` is stored as that integer, always: each value has one form.
-//! Source: the specification by Salvatore Sanfilippo (github.com/antirez/listpack).
+//! The canonical decimal form of an `i64` is always stored as an integer, so each value has one encoding. Source: the
+//! specification by Salvatore Sanfilippo (github.com/antirez/listpack).
 
 mod foreign;
 mod made;
@@ -22,21 +22,21 @@ pub(crate) use self::made::{EMPTY_SIZE, element_size};
 use crate::entry::canonical_int;
 use crate::{Blob, StrRef};
 
-/// In [`Blob::as_slice`], which starts after the length.
+/// Offsets into [`Blob::as_slice`], which starts after the total size.
 const COUNT: Range<usize> = 0..2;
 const FIRST: usize = 2;
 const END: u8 = 0xff;
-/// Count of elements above which the header only says "many".
+/// Header count meaning that the elements must be counted by a scan.
 const MANY: u16 = u16::MAX;
-/// Longest head of an element: kind and 64 bits.
+/// Maximum element header size: the encoding byte and 64 bits.
 const HEAD_MAX: usize = 9;
 
-/// See the module. One pointer wide.
+/// An owned listpack, one pointer wide.
 #[derive(Debug, Clone)]
 #[repr(transparent)]
 pub struct Listpack(Blob);
 
-/// Where an element stands; good until the listpack is changed before it.
+/// The byte offset of an element. Invalidated by changes before that element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct At(usize);
 
@@ -47,17 +47,16 @@ impl Default for Listpack {
 }
 
 impl Listpack {
-    /// No elements.
     pub fn new() -> Self {
         Listpack(Blob::from_slice(&[0, 0, END]))
     }
 
-    /// The bytes of the format.
+    /// Returns the serialized form.
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_raw()
     }
 
-    /// Number of elements; takes a walk beyond 65534.
+    /// Returns the number of elements. O(n) above 65534.
     pub fn len(&self) -> usize {
         match self.stated() {
             MANY => self.iter().count(),
@@ -65,46 +64,41 @@ impl Listpack {
         }
     }
 
-    /// Whether there is no element.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.bytes()[FIRST] == END
     }
 
-    /// Bytes of the format, as the limits of lists count.
+    /// Returns the serialized size in bytes, to which list limits apply.
     #[inline]
     pub fn size(&self) -> usize {
         self.0.len() + 4
     }
 
-    /// Bytes on the heap.
+    /// Returns heap usage in bytes.
     pub fn memory(&self) -> usize {
         self.0.memory()
     }
 
-    /// The first element.
     #[inline]
     pub fn first(&self) -> Option<At> {
         self.here(FIRST)
     }
 
-    /// The last element.
     pub fn last(&self) -> Option<At> {
         self.before(self.bytes().len() - 1)
     }
 
-    /// The element after `at`.
     #[inline]
     pub fn next(&self, at: At) -> Option<At> {
         self.here(after(self.bytes(), at.0))
     }
 
-    /// The element before `at`.
     pub fn previous(&self, at: At) -> Option<At> {
         self.before(at.0)
     }
 
-    /// The element at `index`, from the end that is nearer.
+    /// Finds the element at `index`, scanning from the nearer end.
     pub fn seek(&self, index: usize) -> Option<At> {
         let len = usize::from(self.stated());
         if len < usize::from(MANY) && index >= len {
@@ -116,18 +110,16 @@ impl Listpack {
         (0..index).try_fold(self.first()?, |at, _| self.next(at))
     }
 
-    /// The element.
     #[inline]
     pub fn get(&self, at: At) -> StrRef<'_> {
         read(self.bytes(), at.0).0
     }
 
-    /// Whether an element stands at `at`: after a removal there, the next one does, unless it was the last.
+    /// Returns whether an element starts at `at`. After a removal, the next element does, if there is one.
     pub fn is_at(&self, at: At) -> bool {
         self.bytes()[at.0] != END
     }
 
-    /// All elements.
     pub fn iter(&self) -> Iter<'_> {
         Iter {
             bytes: self.bytes(),
@@ -136,7 +128,7 @@ impl Listpack {
         }
     }
 
-    /// The first element equal to `wanted`, looking at every `stride`-th one: 2 finds fields and skips their values.
+    /// Finds `wanted` among every `stride`-th element. A stride of 2 searches fields and skips values.
     #[inline]
     pub fn find(&self, wanted: &[u8], stride: usize) -> Option<At> {
         let bytes = self.bytes();
@@ -167,7 +159,7 @@ impl Listpack {
         self.count(2);
     }
 
-    /// Adds an element before `at`, which is where it then stands.
+    /// Inserts an element before `at`, which then refers to the new element.
     pub fn insert_before(&mut self, at: At, element: &[u8]) {
         self.insert_at(at.0, element);
     }
@@ -177,7 +169,7 @@ impl Listpack {
         self.insert_at(after(self.bytes(), at.0), element);
     }
 
-    /// Another element in the place of the one at `at`.
+    /// Replaces the element at `at`.
     pub fn replace(&mut self, at: At, element: &[u8]) {
         let end = after(self.bytes(), at.0);
         let mut bytes = Encoded::default();
@@ -185,7 +177,7 @@ impl Listpack {
         self.0.splice(at.0..end, bytes.as_slice());
     }
 
-    /// Takes `count` elements out from `at` on, or as many as there are; returns how many.
+    /// Removes up to `count` elements starting at `at`. Returns the number removed.
     pub fn remove(&mut self, at: At, count: usize) -> usize {
         let (mut end, mut removed) = (at.0, 0);
         while removed < count && self.bytes()[end] != END {
@@ -217,7 +209,7 @@ impl Listpack {
         self.0.as_mut_slice()[COUNT].copy_from_slice(&count.to_le_bytes());
     }
 
-    /// After elements were taken out of many: perhaps they can be stated again.
+    /// Recounts the elements after a removal, in case the count fits in the header again.
     fn restate(&mut self) {
         let count = u16::try_from(self.iter().count()).unwrap_or(MANY);
         self.state(count);
@@ -277,7 +269,7 @@ impl<'a> Iterator for Iter<'a> {
         Some(element)
     }
 
-    /// Decodes none of those that it passes over.
+    /// Skips elements without decoding them.
     #[inline]
     fn nth(&mut self, n: usize) -> Option<StrRef<'a>> {
         for _ in 0..n {
@@ -300,14 +292,14 @@ impl DoubleEndedIterator for Iter<'_> {
     }
 }
 
-/// Elements on their way into a listpack: on the stack while they are short.
+/// A buffer for encoded elements, on the stack while small.
 struct Encoded {
     short: [u8; SHORT],
     len: usize,
     long: Vec<u8>,
 }
 
-/// Room for a field and a value of 64 bytes each.
+/// Enough for a field and a value of 64 bytes each.
 const SHORT: usize = 160;
 
 impl Default for Encoded {
@@ -409,7 +401,7 @@ fn head_of_string(len: usize, head: &mut [u8; HEAD_MAX]) -> usize {
     }
 }
 
-/// The length of an element in groups of seven bits, the last byte lowest; all but the first say that more precede.
+/// Encodes a backlen in 7-bit groups, most significant first. All bytes but the first have the continuation bit set.
 fn back_of(len: usize) -> ([u8; 5], usize) {
     let width = back_width(len);
     let mut back = [0; 5];
@@ -420,7 +412,7 @@ fn back_of(len: usize) -> ([u8; 5], usize) {
     (back, width)
 }
 
-/// The format leaves the largest number of two, three and four bytes unused.
+/// Returns the size of a backlen. The format leaves the largest two-, three- and four-byte values unused.
 #[inline]
 fn back_width(len: usize) -> usize {
     match len {
@@ -432,7 +424,7 @@ fn back_width(len: usize) -> usize {
     }
 }
 
-/// The first element at which `is_it` says so.
+/// Returns the offset of the first element that satisfies `is_match`.
 #[inline]
 fn find(bytes: &[u8], stride: usize, is_it: impl Fn(usize) -> bool) -> Option<usize> {
     let mut at = FIRST;
@@ -450,7 +442,7 @@ fn find(bytes: &[u8], stride: usize, is_it: impl Fn(usize) -> bool) -> Option<us
     None
 }
 
-/// The bytes of the element at `at` if it is a string.
+/// Returns the element at `at` if it is a string.
 #[inline]
 fn string(bytes: &[u8], at: usize) -> Option<&[u8]> {
     let (start, len) = match bytes[at] {
@@ -470,7 +462,7 @@ fn is_int(bytes: &[u8], at: usize, n: i64) -> bool {
     int(bytes, at) == Some(n)
 }
 
-/// The element at `at` if it is an integer.
+/// Returns the element at `at` if it is an integer.
 #[inline]
 fn int(bytes: &[u8], at: usize) -> Option<i64> {
     Some(match bytes[at] {
@@ -504,7 +496,7 @@ fn long_len(bytes: &[u8], at: usize) -> usize {
     u32::from_le_bytes([bytes[at + 1], bytes[at + 2], bytes[at + 3], bytes[at + 4]]) as usize
 }
 
-/// The element at `at`, and where the next one starts.
+/// Decodes the element at `at` and returns it with the offset of the next.
 #[inline(always)]
 fn read(bytes: &[u8], at: usize) -> (StrRef<'_>, usize) {
     match bytes[at] {
@@ -517,7 +509,7 @@ fn read(bytes: &[u8], at: usize) -> (StrRef<'_>, usize) {
     }
 }
 
-/// The same for an element whose head takes more than a byte.
+/// The slow path of [`read`], for multi-byte headers.
 fn read_wide(bytes: &[u8], at: usize) -> (StrRef<'_>, usize) {
     let element = match string(bytes, at) {
         Some(string) => StrRef::Bytes(string),
@@ -526,7 +518,7 @@ fn read_wide(bytes: &[u8], at: usize) -> (StrRef<'_>, usize) {
     (element, after(bytes, at))
 }
 
-/// Length of the element at `at` without the length that follows it.
+/// Returns the size of the element at `at`, excluding its backlen.
 #[inline]
 fn front_len(bytes: &[u8], at: usize) -> usize {
     match bytes[at] {
@@ -539,14 +531,14 @@ fn front_len(bytes: &[u8], at: usize) -> usize {
     }
 }
 
-/// Where the element after the one at `at` starts.
+/// Returns the offset of the element after the one at `at`.
 #[inline]
 fn after(bytes: &[u8], at: usize) -> usize {
     let len = front_len(bytes, at);
     at + len + back_width(len)
 }
 
-/// Where the element that ends before `end` starts.
+/// Returns the offset of the element that ends at `end`.
 fn start_before(bytes: &[u8], end: usize) -> usize {
     let (mut len, mut width) = (0, 0);
     loop {

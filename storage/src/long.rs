@@ -1,17 +1,17 @@
-//! Long strings, which nobody copies who only wants to keep or to read them.
+//! Long strings with copy-on-write sharing.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Bytes that several may hold: the key, the request that has brought them, replies on their way.
+/// Reference-counted bytes, shared by a key, the request that carried them and pending replies.
 #[derive(Debug, Clone)]
 pub struct Shared {
     block: Arc<Vec<u8>>,
-    /// How many of the first bytes of the block count; what follows is the rest of the request that has brought them.
+    /// Length of the string. Any further bytes in the block are the rest of the request.
     len: usize,
 }
 
-/// The bytes of a string that does not fit into the block of its key.
+/// A string too long to be stored inline in its entry.
 #[derive(Debug)]
 pub(crate) enum Long {
     Own(Vec<u8>),
@@ -19,10 +19,10 @@ pub(crate) enum Long {
 }
 
 impl Shared {
-    /// What a block may hold beyond the bytes is at most this part of them.
+    /// A shared block may waste at most `len / WASTE_DIVISOR` bytes.
     const EXCESS: usize = 16;
 
-    /// The first `len` bytes of a block, if it holds hardly more than these.
+    /// Shares the first `len` bytes of `block`, unless that would retain too much unused memory.
     pub fn beginning_of(block: &Arc<Vec<u8>>, len: usize) -> Option<Self> {
         let is_tight = len <= block.len() && block.capacity() - len <= len / Self::EXCESS;
         is_tight.then(|| Shared {
@@ -31,7 +31,7 @@ impl Shared {
         })
     }
 
-    /// The bytes as a vector, to be changed; copied only if somebody else holds them.
+    /// Converts to a vector, copying only if the bytes are still shared.
     fn into_vec(self) -> Vec<u8> {
         match Arc::try_unwrap(self.block) {
             Ok(mut bytes) => {
@@ -61,7 +61,7 @@ impl Long {
         }
     }
 
-    /// The bytes for somebody who holds them as long as he likes.
+    /// Returns a shared handle to the bytes without copying them.
     pub(crate) fn share(&mut self) -> Shared {
         let shared = match self {
             Long::Shared(bytes) => return bytes.clone(),
@@ -74,7 +74,7 @@ impl Long {
         shared
     }
 
-    /// Lets `edit` change the bytes; who holds them elsewhere keeps what he has.
+    /// Edits the bytes. Existing shared handles keep the old contents.
     pub(crate) fn edit<T>(&mut self, edit: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let mut bytes = match std::mem::replace(self, Long::Own(Vec::new())) {
             Long::Own(bytes) => bytes,
@@ -85,7 +85,7 @@ impl Long {
         outcome
     }
 
-    /// Bytes on the heap.
+    /// Returns heap usage in bytes.
     pub(crate) fn memory(&self) -> usize {
         match self {
             Long::Own(bytes) => bytes.capacity(),

@@ -16,7 +16,7 @@ use crate::table::Record;
 
 const LONG: u8 = 255;
 
-/// See the module. One pointer wide.
+/// An immutable byte string, one pointer wide.
 #[repr(transparent)]
 pub struct Member(NonNull<u8>);
 
@@ -26,10 +26,10 @@ unsafe impl Send for Member {}
 unsafe impl Sync for Member {}
 
 impl Member {
-    /// Copies the bytes.
+    /// Copies `bytes` into a new member.
     ///
     /// # Panics
-    /// When they are longer than 4 GiB; the protocol lets none above 512 MiB in.
+    /// If they exceed 4 GiB; the protocol limits strings to 512 MiB.
     pub fn new(bytes: &[u8]) -> Self {
         let layout = layout(bytes.len());
         // SAFETY: the layout covers the length and the bytes, and is never empty.
@@ -52,22 +52,21 @@ impl Member {
         }
     }
 
-    /// The bytes.
     #[inline]
     pub fn bytes(&self) -> &[u8] {
         let length = self.length();
-        // SAFETY: the block holds as many bytes as it says.
+        // SAFETY: the length prefix matches the bytes in the block.
         unsafe { slice::from_raw_parts(self.0.as_ptr().add(header(length)), length) }
     }
 
-    /// Bytes of its block.
+    /// Returns the allocation size in bytes.
     pub fn memory(&self) -> usize {
         layout(self.length()).size()
     }
 
     #[inline]
     fn length(&self) -> usize {
-        // SAFETY: the block begins with its length in one of the two forms.
+        // SAFETY: the block starts with a short or long length prefix.
         unsafe {
             match self.0.as_ptr().read() {
                 LONG => self.0.as_ptr().add(1).cast::<u32>().read_unaligned() as usize,
@@ -110,7 +109,7 @@ fn header(length: usize) -> usize {
 }
 
 fn layout(length: usize) -> Layout {
-    // Allocators round to 8 anyway; said here, it is counted.
+    // Allocators round up to 8 anyway; rounding here keeps the memory accounting accurate.
     let size = (header(length) + length).next_multiple_of(8);
     Layout::from_size_align(size, 1).expect("a length of 32 bits fits the address space")
 }

@@ -1,7 +1,7 @@
-//! A listpack or another small form, or what takes its place when it has become too large, in one pointer.
+//! A tagged pointer to either a compact encoding, such as a listpack, or its large counterpart.
 //!
-//! Blocks of the heap are aligned, so a low bit of the pointer is free to say which of the two it is. Small collections
-//! are many, and eight bytes of a tag for each would be felt.
+//! Heap blocks are aligned, so a low pointer bit can hold the tag. Small collections are numerous, and an 8-byte enum
+//! tag for each would add up.
 #![expect(unsafe_code, reason = "one pointer instead of a tag and a pointer")]
 
 use std::fmt;
@@ -13,46 +13,46 @@ use std::ptr::{self, NonNull};
 use crate::Listpack;
 use crate::hash::Triples;
 
-/// What may be the small form.
+/// A type that can serve as the compact encoding.
 ///
 /// # Safety
-/// It is one pointer that is never null, in which the bit `FREE` is never set. It is the same value wherever it is moved.
+/// The type must be a single non-null pointer that never has `TAG_BIT` set and can be moved bitwise.
 pub(crate) unsafe trait Word {
-    /// The lowest such bit; those above it are free as far as its blocks are aligned.
+    /// The lowest unused pointer bit. Higher bits are unused up to the block alignment.
     const FREE: usize;
 }
 
-// SAFETY: both are a blob, whose block is aligned for four bytes.
+// SAFETY: a transparent wrapper of `Blob`, whose block is 4-byte aligned.
 unsafe impl Word for Listpack {
     const FREE: usize = 1;
 }
 
-// SAFETY: as above.
+// SAFETY: a transparent wrapper of `Blob`, whose block is 4-byte aligned.
 unsafe impl Word for Triples {
     const FREE: usize = 1;
 }
 
-// SAFETY: it uses the lowest bit alone; listpacks are aligned for four bytes, and so is a T, which `Packed::large` asserts.
+// SAFETY: only the lowest bit is used. Listpacks are 4-byte aligned, and `Packed::large` asserts that `T` is too.
 unsafe impl<T> Word for Packed<T> {
     const FREE: usize = 2;
 }
 
-/// See the module.
+/// Either an `S` or a `Box<T>`, one pointer wide.
 #[repr(transparent)]
 pub(crate) struct Packed<T, S: Word = Listpack> {
-    /// The word of an `S`, or of a `Box<T>` with the free bit of `S` set.
+    /// An `S`, or a `Box<T>` with `S::TAG_BIT` set.
     word: NonNull<u8>,
     owns: PhantomData<(S, T)>,
 }
 
-/// What it is, to be read.
+/// A borrowed view of a [`Packed`].
 #[derive(Debug)]
 pub(crate) enum Form<'a, T, S> {
     Pack(&'a S),
     Large(&'a T),
 }
 
-/// What it is, to be changed.
+/// A mutable view of a [`Packed`].
 #[derive(Debug)]
 pub(crate) enum FormMut<'a, T, S> {
     Pack(&'a mut S),
@@ -65,7 +65,7 @@ unsafe impl<T: Send, S: Word + Send> Send for Packed<T, S> {}
 unsafe impl<T: Sync, S: Word + Sync> Sync for Packed<T, S> {}
 
 impl<T, S: Word> Packed<T, S> {
-    /// The small form.
+    /// Wraps the compact encoding.
     pub(crate) fn pack(pack: S) -> Self {
         const { assert!(size_of::<S>() == size_of::<usize>()) };
         // SAFETY: an `S` is one pointer, which is owned here from now on.
@@ -77,7 +77,7 @@ impl<T, S: Word> Packed<T, S> {
         }
     }
 
-    /// What is too large for that.
+    /// Boxes the large encoding.
     pub(crate) fn large(large: T) -> Self {
         const { assert!(align_of::<T>() >= 4) };
         let large = NonNull::from(Box::leak(Box::new(large)));
@@ -90,9 +90,9 @@ impl<T, S: Word> Packed<T, S> {
     #[inline]
     pub(crate) fn get(&self) -> Form<'_, T, S> {
         match self.as_large() {
-            // SAFETY: the word is that of an `S`, lent with `self`.
+            // SAFETY: the untagged word is an `S`, borrowed for the lifetime of `self`.
             None => Form::Pack(unsafe { &*(&raw const self.word).cast::<S>() }),
-            // SAFETY: the word is that of a box, lent with `self`.
+            // SAFETY: the tagged word is a box, borrowed for the lifetime of `self`.
             Some(large) => Form::Large(unsafe { large.as_ref() }),
         }
     }
@@ -100,7 +100,7 @@ impl<T, S: Word> Packed<T, S> {
     #[inline]
     pub(crate) fn get_mut(&mut self) -> FormMut<'_, T, S> {
         match self.as_large() {
-            // SAFETY: as in `get`, and the loan is exclusive. An `S` never gets the bit of the other form.
+            // SAFETY: as in `get`, and the borrow is exclusive. An `S` never sets the tag bit.
             None => FormMut::Pack(unsafe { &mut *(&raw mut self.word).cast::<S>() }),
             // SAFETY: as above.
             Some(mut large) => FormMut::Large(unsafe { large.as_mut() }),
@@ -117,7 +117,7 @@ impl<T, S: Word> Packed<T, S> {
 
 impl<T, S: Word> Drop for Packed<T, S> {
     fn drop(&mut self) {
-        // SAFETY: what is owned here is dropped once.
+        // SAFETY: the owned value is dropped exactly once.
         unsafe {
             match self.as_large() {
                 None => ptr::drop_in_place((&raw mut self.word).cast::<S>()),

@@ -15,12 +15,12 @@ use std::{fmt, slice};
 
 use crate::table::{Record, prefetch};
 
-/// The first byte of a pair whose key or value has this many bytes, or more.
+/// Marker byte of the long header, used when the key or value has at least this many bytes.
 const LONG: u8 = u8::MAX;
 const SHORT_HEADER: usize = 2;
 const LONG_HEADER: usize = 9;
 
-/// Bytes of the parts of a block.
+/// Sizes of a block's parts in bytes.
 #[derive(Clone, Copy)]
 struct Lengths {
     header: usize,
@@ -28,11 +28,11 @@ struct Lengths {
     value: usize,
 }
 
-/// See the module. One pointer wide.
+/// An owned key-value pair, one pointer wide.
 #[repr(transparent)]
 pub struct Pair(NonNull<u8>);
 
-/// A second handle to a [`Pair`], for an index beside the table that owns it.
+/// A non-owning pointer to a [`Pair`], for a secondary index.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct PairRef(NonNull<u8>);
 
@@ -44,10 +44,10 @@ unsafe impl Sync for Pair {}
 unsafe impl Send for PairRef {}
 
 impl Pair {
-    /// Copies both.
+    /// Copies `key` and `value` into a new pair.
     ///
     /// # Panics
-    /// When one of them is longer than 4 GiB; the protocol lets none above 512 MiB in.
+    /// If either exceeds 4 GiB; the protocol limits strings to 512 MiB.
     pub fn new(key: &[u8], value: &[u8]) -> Self {
         let lengths = (u32::try_from(key.len()), u32::try_from(value.len()));
         let (Ok(key_len), Ok(value_len)) = lengths else {
@@ -61,7 +61,7 @@ impl Pair {
             value: value.len(),
         };
         let layout = lengths.layout();
-        // SAFETY: the layout is at least the header; all of the block is written before anybody reads it.
+        // SAFETY: the layout is nonzero, and the header, key and value are written before any read.
         unsafe {
             let Some(block) = NonNull::new(alloc::alloc(layout)) else {
                 alloc::handle_alloc_error(layout)
@@ -88,14 +88,12 @@ impl Pair {
         }
     }
 
-    /// The key.
     #[inline]
     pub fn key(&self) -> &[u8] {
-        // SAFETY: the block is alive and as long as its header says.
+        // SAFETY: the block is alive and its header holds its lengths.
         unsafe { self.handle().key() }
     }
 
-    /// The value.
     #[inline]
     pub fn value(&self) -> &[u8] {
         let Lengths { header, key, value } = self.lengths();
@@ -103,15 +101,14 @@ impl Pair {
         unsafe { slice::from_raw_parts(self.0.as_ptr().add(header + key), value) }
     }
 
-    /// The value, to be changed without changing its length.
     #[inline]
     pub fn value_mut(&mut self) -> &mut [u8] {
         let Lengths { header, key, value } = self.lengths();
-        // SAFETY: as above, exclusively lent.
+        // SAFETY: as above, and the borrow is exclusive.
         unsafe { slice::from_raw_parts_mut(self.0.as_ptr().add(header + key), value) }
     }
 
-    /// Another value: in place where it has the same length, else in a new block.
+    /// Replaces the value, in place if the length is unchanged.
     pub fn set_value(&mut self, value: &[u8]) {
         if value.len() == self.value().len() {
             self.value_mut().copy_from_slice(value);
@@ -120,18 +117,17 @@ impl Pair {
         }
     }
 
-    /// Bytes of its block.
+    /// Returns the allocation size in bytes.
     pub fn memory(&self) -> usize {
         self.lengths().layout().size()
     }
 
-    /// It will be read soon.
     #[inline]
     pub(crate) fn prefetch(&self) {
         prefetch(self.0.as_ptr());
     }
 
-    /// A handle for an index.
+    /// Returns a non-owning pointer for a secondary index.
     #[inline]
     pub fn handle(&self) -> PairRef {
         PairRef(self.0)
@@ -145,13 +141,13 @@ impl Pair {
 }
 
 impl PairRef {
-    /// The key of the pair.
+    /// Returns the pair's key.
     ///
     /// # Safety
-    /// The pair must be alive, and its block the one it had when the handle was taken, for all of `'a`.
+    /// The pair must be neither dropped nor reallocated between the creation of this handle and the end of `'a`.
     #[inline]
     pub unsafe fn key<'a>(self) -> &'a [u8] {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that the block is alive.
         unsafe {
             let Lengths { header, key, .. } = Lengths::read(self.0);
             slice::from_raw_parts(self.0.as_ptr().add(header), key)
@@ -199,10 +195,10 @@ impl fmt::Debug for PairRef {
 
 impl Lengths {
     /// # Safety
-    /// `block` is that of a pair that is alive.
+    /// `block` must belong to a live pair.
     #[inline]
     unsafe fn read(block: NonNull<u8>) -> Self {
-        // SAFETY: every block has a short header at least, and a long one if its first byte says so.
+        // SAFETY: every block has at least a short header, and a long one if its first byte is `LONG`.
         let (header, [key, value]) = unsafe {
             match block.cast::<[u8; 2]>().read() {
                 [LONG, _] => (

@@ -1,10 +1,11 @@
-//! Path hashes: paths, each with fields and values of its own.
+//! Path hashes: an ordered map from paths to hashes.
 //!
 //! ```text
 //!   "/a"      { owner: ann }
-//!   "/a/b"    { owner: bob, size: 7 }        a path is any string, and begins with every path that it continues
+//!   "/a/b"    { owner: bob, size: 7 }        a path is any byte string; prefixes are matched bytewise
 //! ```
-//! Paths stand in the order of their bytes, so those that begin alike are neighbours. A path without fields is not there.
+//! Paths are sorted lexicographically, so those with a common prefix are adjacent. A path is removed with its last
+//! field.
 
 #[cfg(test)]
 mod tests;
@@ -16,18 +17,17 @@ use std::ops::Bound::{self, Included, Unbounded};
 
 use crate::{Hash, Member, Rng, Thresholds};
 
-/// Bytes that a path takes in the tree beside its name and its fields, as far as the nodes are filled.
+/// Estimated B-tree overhead per path in bytes, excluding its name and fields.
 const PER_PATH: usize = 24;
 
-/// See the module.
 #[derive(Debug, Default, Clone)]
 pub struct PathHash {
     paths: BTreeMap<Path, Hash>,
-    /// Fields of all paths.
+    /// Total number of fields across all paths.
     fields: usize,
 }
 
-/// The name of a path, in the order of its bytes.
+/// A path name, ordered bytewise.
 #[derive(Debug, Clone)]
 struct Path(Member);
 
@@ -64,27 +64,26 @@ impl PartialEq for Path {
 impl Eq for Path {}
 
 impl PathHash {
-    /// Number of paths.
+    /// Returns the number of paths.
     pub fn len(&self) -> usize {
         self.paths.len()
     }
 
-    /// Whether there is none, so that the key must go.
     pub fn is_empty(&self) -> bool {
         self.paths.is_empty()
     }
 
-    /// Number of fields of all paths.
+    /// Returns the total number of fields.
     pub fn fields(&self) -> usize {
         self.fields
     }
 
-    /// The fields of a path.
+    /// Returns the fields of a path.
     pub fn get(&self, path: &[u8]) -> Option<&Hash> {
         self.paths.get(path)
     }
 
-    /// Sets fields of a path, at least one.
+    /// Sets fields of a path. `pairs` must not be empty.
     pub fn set<'t>(
         &mut self,
         path: &[u8],
@@ -102,7 +101,7 @@ impl PathHash {
         debug_assert!(!fields.is_empty());
     }
 
-    /// Puts a path with its fields in, which are not none; false if it was there, which then stays.
+    /// Inserts a path with a non-empty hash. Returns `false` and changes nothing if the path exists.
     pub(crate) fn insert(&mut self, path: &[u8], fields: Hash) -> bool {
         if self.paths.contains_key(path) {
             return false;
@@ -112,7 +111,7 @@ impl PathHash {
         true
     }
 
-    /// Takes fields of a path out, and the path if none is left; says how many fields were there.
+    /// Removes fields, and the path if it becomes empty. Returns the number of fields removed.
     pub fn remove<'t>(&mut self, path: &[u8], names: impl Iterator<Item = &'t [u8]>) -> usize {
         let Some(fields) = self.paths.get_mut(path) else {
             return 0;
@@ -125,14 +124,14 @@ impl PathHash {
         removed
     }
 
-    /// Takes a path out; says whether it was there.
+    /// Removes a path. Returns whether it existed.
     pub fn remove_path(&mut self, path: &[u8]) -> bool {
         let removed = self.paths.remove(path);
         self.fields -= removed.as_ref().map_or(0, Hash::len);
         removed.is_some()
     }
 
-    /// Takes all paths out that begin with `prefix`; says how many.
+    /// Removes all paths that start with `prefix` and returns their count.
     pub fn remove_below(&mut self, prefix: &[u8]) -> usize {
         if prefix.is_empty() {
             let all = std::mem::take(self);
@@ -152,7 +151,7 @@ impl PathHash {
         begins.then(|| first.clone())
     }
 
-    /// The paths from a place on, in the order of their bytes.
+    /// Iterates over the paths from `from` in lexicographic order.
     pub fn iter_from(&self, from: Bound<&[u8]>) -> impl Iterator<Item = (&[u8], &Hash)> {
         let paths = self.tree_from(from);
         paths.map(|(path, fields)| (path.0.bytes(), fields))
@@ -162,7 +161,7 @@ impl PathHash {
         self.paths.range::<[u8], _>((from, Unbounded))
     }
 
-    /// Number of paths that begin with `prefix`.
+    /// Counts the paths that start with `prefix`.
     pub fn count_below(&self, prefix: &[u8]) -> usize {
         if prefix.is_empty() {
             return self.len();
@@ -172,13 +171,13 @@ impl PathHash {
         below.count()
     }
 
-    /// The paths that `text` begins with, the longest first.
+    /// Iterates over the paths that are prefixes of `text`, longest first.
     pub fn prefixes<'a>(&'a self, text: &'a [u8]) -> impl Iterator<Item = (&'a [u8], &'a Hash)> {
         let mut end = Some(text.len());
         std::iter::from_fn(move || {
             loop {
-                // The last path up to here is the longest that the text begins with, or else all of these are no longer than
-                // what it has in common with the text.
+                // The greatest path <= `rest` is either the longest match, or its common prefix with `rest` bounds the
+                // length of any match.
                 let rest = &text[..end?];
                 let before = (Unbounded, Included(rest));
                 let (path, fields) = self.paths.range::<[u8], _>(before).next_back()?;
@@ -193,7 +192,7 @@ impl PathHash {
         })
     }
 
-    /// Bytes on the heap; of a large one what the first `samples` paths hold tells for the others (0 = all are looked at).
+    /// Returns heap usage in bytes, extrapolated from the first `samples` paths (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
         let most = if samples == 0 { usize::MAX } else { samples };
         let (mut bytes, mut seen) = (0, 0);
@@ -206,7 +205,6 @@ impl PathHash {
     }
 }
 
-/// How many bytes two texts begin with alike.
 fn common(a: &[u8], b: &[u8]) -> usize {
     let pairs = a.iter().zip(b);
     pairs.take_while(|(a, b)| a == b).count()

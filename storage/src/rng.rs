@@ -1,16 +1,16 @@
-//! The random number generator of a shard. Whoever needs randomness takes a `&mut Rng`, so a seed repeats a run.
+//! A shard's random number generator. Code that needs randomness takes a `&mut Rng`, so runs are reproducible from a
+//! seed.
 
 /// A small seeded generator (SplitMix64: Steele, Lea and Flood 2014). Not for secrets.
 #[derive(Debug, Clone)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// The same seed gives the same numbers.
     pub fn new(seed: u64) -> Self {
         Rng(seed)
     }
 
-    /// 64 random bits.
+    /// Returns 64 random bits.
     pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -19,7 +19,7 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number in `0..bound`; `bound` must not be 0.
+    /// Returns a number in `0..bound`; `bound` must not be 0.
     pub fn below(&mut self, bound: usize) -> usize {
         assert!(bound > 0, "a range to choose from");
         ((u128::from(self.bits()) * bound as u128) >> 64) as usize

@@ -1,15 +1,13 @@
-//! How long a value is in the format of RDB files: the `serializedlength` of DEBUG OBJECT.
-//!
-//! Without LZF, which shortens long strings in a file.
+//! The RDB-encoded length of a value, reported as `serializedlength` by DEBUG OBJECT. LZF compression is not applied.
 
 use crate::rdb::{Compression, Encoder};
 use crate::{StrRef, ValueRef};
 
-/// Bytes of `value` in an RDB file, its type and its key not counted.
+/// Returns the encoded size of `value` in bytes, excluding its type byte and key.
 pub fn serialized_len(value: ValueRef<'_>) -> usize {
     let mut encoder = Encoder::new(Compression::None);
     match value {
-        // The version that we write has none in listpacks, but those do that are asked for this length.
+        // RDB 10 has no listpack sets, but report the length that newer Redis versions do.
         ValueRef::Set(_) if value.listpack().is_some() => {
             let bytes = value.listpack().unwrap_or_default();
             encoder.len_of(ValueRef::String(StrRef::Bytes(&bytes)))
@@ -24,7 +22,7 @@ mod tests {
     use crate::list::End;
     use crate::{Hash, List, Rng, Set, Thresholds, Zset};
 
-    /// The lengths that Redis 8.2 tells of the same values.
+    /// The expected lengths come from Redis 8.2.
     #[test]
     fn lengths_are_those_of_redis() {
         let (limits, mut rng) = (Thresholds::default(), Rng::new(1));

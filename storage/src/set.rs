@@ -1,12 +1,12 @@
-//! Set values: a sorted array of integers, a listpack, or a table.
+//! Set values: an intset, a listpack or a hash table.
 //!
 //! ```text
-//! intset ──(a member that is no integer)──▶ listpack ──(too many, or too long)──▶ hashtable
-//!    └─────────────────────(too many)───────────────────────────────────────────────▲
+//! intset ──(non-integer member)──▶ listpack ──(too many or too long)──▶ hashtable
+//!    └─────────────────────(too many)─────────────────────────────────────▲
 //! ```
-//! Once a member has a time to live, all are the fields of a hash, for good: times.rs is about these.
+//! Once any member gets a TTL, the members are stored as fields of a hash; see ttl.rs.
 //!
-//! A set never goes back, except that SPOP leaves a new one when it takes most of a table.
+//! Conversions are one-way, except that SPOP rebuilds the set when it removes most of a table.
 
 mod times;
 
@@ -17,9 +17,9 @@ use crate::entry::canonical_int;
 use crate::{Hash, hash, listpack};
 use crate::{Intset, Listpack, Member, Rng, Spread, StrRef, Table, Thresholds, table};
 
-/// Picking single members of a table beats walking through it as long as fewer than one in this many are wanted.
+/// Random draws beat a full scan when fewer than one in this many members is requested.
 const SPARSE: usize = 3;
-/// SPOP makes a new set when it leaves less than one member for this many taken.
+/// SPOP rebuilds the set if it removes at least this many members for each one that remains.
 const MOSTLY_TAKEN: usize = 5;
 
 /// A set of byte strings.
@@ -41,14 +41,14 @@ impl Default for Set {
 }
 
 impl Set {
-    /// A set from an intset, as an RDB file holds one; the limits may ask for another form.
+    /// Builds a set from an RDB intset, converting it if it exceeds the limits.
     pub fn from_intset(ints: Intset, limits: &Thresholds, rng: &mut Rng) -> Self {
         let mut set = Set(Form::Ints(ints));
         set.leave_intset_if_full(limits, rng);
         set
     }
 
-    /// A set from a listpack of members, as an RDB file holds one: none if a member occurs twice or there is none.
+    /// Builds a set from an RDB listpack. Returns `None` if it is empty or has duplicates.
     pub fn from_listpack(pack: Listpack, limits: &Thresholds, rng: &mut Rng) -> Option<Self> {
         if pack.is_empty() || !pack.all_differ(1) {
             return None;
@@ -64,7 +64,6 @@ impl Set {
         Some(set)
     }
 
-    /// Number of members.
     #[inline]
     pub fn len(&self) -> usize {
         match &self.0 {
@@ -75,7 +74,6 @@ impl Set {
         }
     }
 
-    /// Whether nothing is left, so that the key must go.
     #[inline]
     pub fn is_empty(&self) -> bool {
         match &self.0 {
@@ -86,7 +84,7 @@ impl Set {
         }
     }
 
-    /// What OBJECT ENCODING calls the form.
+    /// Returns the name reported by OBJECT ENCODING.
     pub fn encoding(&self) -> &'static str {
         match &self.0 {
             Form::Ints(_) => "intset",
@@ -96,7 +94,7 @@ impl Set {
         }
     }
 
-    /// The packed bytes in Redis's format, if it has any.
+    /// Returns the intset or listpack bytes, if the set has such an encoding.
     pub fn packed(&self) -> Option<Packed<'_>> {
         match &self.0 {
             Form::Ints(ints) => Some(Packed::Intset(ints.as_bytes())),
@@ -105,7 +103,7 @@ impl Set {
         }
     }
 
-    /// How the members are spread over the buckets of a table; none while they are packed.
+    /// Returns hash table statistics, or `None` for packed encodings.
     pub fn spread(&self, counted: bool) -> Option<Spread> {
         match &self.0 {
             Form::Table(table) => Some(table.spread(counted)),
@@ -114,7 +112,7 @@ impl Set {
         }
     }
 
-    /// Bytes on the heap; members of a table are counted by a sample of at most `samples` (0 = all).
+    /// Returns heap usage in bytes, estimated from at most `samples` members (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
         match &self.0 {
             Form::Ints(ints) => ints.memory(),
@@ -126,8 +124,8 @@ impl Set {
         }
     }
 
-    /// Prepares for `count` members, of which `first` is one: an empty set takes the form that suits them, another one
-    /// leaves its packed form if they could never fit. What Redis does before it adds the arguments of an SADD.
+    /// Prepares to add `count` members, starting with `first`, as Redis does for SADD. An empty set picks a suitable
+    /// encoding; any other converts to a table if they cannot fit.
     pub fn expect(&mut self, first: &[u8], count: usize, limits: &Thresholds, rng: &mut Rng) {
         let packs = count <= limits.set_max_listpack_entries;
         if let Form::Timed(members) = &mut self.0 {
@@ -148,7 +146,6 @@ impl Set {
         }
     }
 
-    /// Whether `member` is in the set.
     #[inline]
     pub fn contains(&self, member: &[u8]) -> bool {
         match &self.0 {
@@ -159,7 +156,7 @@ impl Set {
         }
     }
 
-    /// As [`Set::contains`], for a member of another set.
+    /// Like [`Set::contains`], but avoids formatting integers when possible.
     #[inline]
     pub fn holds(&self, member: StrRef<'_>) -> bool {
         match (&self.0, member) {
@@ -168,7 +165,7 @@ impl Set {
         }
     }
 
-    /// Adds a member; false if it was there.
+    /// Adds a member. Returns whether it is new.
     pub fn add(&mut self, member: &[u8], limits: &Thresholds, rng: &mut Rng) -> bool {
         match &mut self.0 {
             Form::Table(table) => {
@@ -180,7 +177,7 @@ impl Set {
                 true
             }
             Form::Timed(members) => {
-                // One whose time is up is there no more, and comes back without a time.
+                // An expired member counts as missing and is added again without a TTL.
                 let is_new = !members.contains(member);
                 if is_new {
                     members.set(member, b"", &limits_of(limits), rng);
@@ -214,7 +211,7 @@ impl Set {
         }
     }
 
-    /// Takes a member out; false if it was not there.
+    /// Removes a member. Returns whether it existed.
     pub fn remove(&mut self, member: &[u8]) -> bool {
         match &mut self.0 {
             Form::Ints(ints) => canonical_int(member).is_some_and(|n| ints.remove(n)),
@@ -226,7 +223,7 @@ impl Set {
         }
     }
 
-    /// All members; in ascending order where all are integers in packed form.
+    /// Iterates over the members, in ascending order for an intset.
     pub fn iter(&self) -> Iter<'_> {
         match &self.0 {
             Form::Ints(ints) => Iter::Ints(ints, 0),
@@ -236,8 +233,8 @@ impl Set {
         }
     }
 
-    /// Visits some members and returns the next cursor, 0 at the end; a packed form is visited in one go. A member that
-    /// is there from the first call (cursor 0) to the last is visited, unless the set leaves its packed form before.
+    /// Visits some members and returns the next cursor, or 0 at the end. A packed set is visited in one call. A member
+    /// that exists throughout the scan is visited, unless the encoding changes first.
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(StrRef<'_>)) -> u64 {
         match &self.0 {
             Form::Table(table) => {
@@ -251,7 +248,7 @@ impl Set {
         }
     }
 
-    /// A member chosen with equal chances.
+    /// Returns a uniformly random member.
     pub fn random(&self, rng: &mut Rng) -> Option<StrRef<'_>> {
         match &self.0 {
             Form::Ints(ints) => ints.random(rng).map(StrRef::Int),
@@ -264,7 +261,7 @@ impl Set {
         }
     }
 
-    /// Visits `count` different members (or all if there are fewer), every such choice having the same chance.
+    /// Visits a uniform sample of `count` distinct members, or all if there are fewer.
     pub fn sample<'a>(&'a self, count: usize, rng: &mut Rng, visit: &mut dyn FnMut(StrRef<'a>)) {
         match &self.0 {
             Form::Table(table) if count <= table.len() / SPARSE => {
@@ -293,7 +290,7 @@ impl Set {
         }
     }
 
-    /// Takes out a member chosen with equal chances and shows it to `visit`; none if there is none.
+    /// Removes a uniformly random member and passes it to `visit`. Returns `None` if the set is empty.
     pub fn pop<T>(&mut self, rng: &mut Rng, visit: impl FnOnce(StrRef<'_>) -> T) -> Option<T> {
         match &mut self.0 {
             Form::Ints(ints) => {
@@ -320,7 +317,7 @@ impl Set {
         }
     }
 
-    /// Takes out `count` members (or all if there are fewer) and shows them to `visit`, every choice with equal chances.
+    /// Removes a uniform sample of up to `count` members and passes each to `visit`.
     pub fn pop_many(
         &mut self,
         count: usize,
@@ -376,7 +373,7 @@ impl Set {
         }
     }
 
-    /// A member came that is no integer: a listpack if it and all others fit there.
+    /// Converts an intset for a non-integer member: to a listpack if everything fits, otherwise to a table.
     fn leave_intset_for(&mut self, member: &[u8], limits: &Thresholds, rng: &mut Rng) {
         let Form::Ints(ints) = &self.0 else { return };
         let ends = [
@@ -418,7 +415,7 @@ impl Set {
     }
 }
 
-/// The bytes of a packed form, each as Redis writes it into an RDB file.
+/// The bytes of a packed encoding, in RDB format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Packed<'a> {
     /// All members are integers.
@@ -430,13 +427,11 @@ pub enum Packed<'a> {
 /// See [`Set::iter`].
 #[derive(Debug, Clone)]
 pub enum Iter<'a> {
-    /// Of an intset, from an index on.
+    /// An intset and the next index.
     Ints(&'a Intset, usize),
-    /// Of a listpack.
     Pack(listpack::Iter<'a>),
-    /// Of a table.
     Table(table::Iter<'a, Member>),
-    /// Where members may have times: those whose time is up are left out.
+    /// Skips expired members.
     Timed(hash::Iter<'a>),
 }
 
@@ -466,7 +461,7 @@ impl<'a> IntoIterator for &'a Set {
     }
 }
 
-/// Bytes of the members, from the average of the first `samples` (0 = all).
+/// Estimates the memory of all members from the first `samples` (0 means all).
 fn members_memory(table: &Table<Member>, samples: usize) -> usize {
     let looked_at = if samples == 0 {
         table.len()
@@ -477,8 +472,8 @@ fn members_memory(table: &Table<Member>, samples: usize) -> usize {
     sum * table.len() / looked_at.max(1)
 }
 
-/// Says of each of `population` elements whether it is among the `count` chosen ones: one walk, no memory, every choice
-/// with the same chance (selection sampling, Knuth volume 2, algorithm S).
+/// Selects `count` of `population` elements uniformly, in one pass and without allocating (Knuth volume 2, algorithm
+/// S). Passes each element to `visit` with whether it was selected.
 pub(crate) fn choose<T>(
     population: usize,
     count: usize,

@@ -1,20 +1,19 @@
-//! How the records of a table are spread over its buckets: what DEBUG HTSTATS shows.
+//! Hash table load statistics for DEBUG HTSTATS.
 
 use crate::{Record, Table};
 
 /// The load of a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Spread {
-    /// Number of buckets that a hash chooses from.
+    /// Number of buckets, excluding chained ones.
     pub buckets: usize,
-    /// Number of records.
     pub records: usize,
-    /// How many buckets hold `i` records, those chained to them included. Empty = not counted.
+    /// Entry `i` counts the bucket chains that hold `i` records. Empty if not computed.
     pub buckets_of: Vec<usize>,
 }
 
 impl Spread {
-    /// Of two tables together.
+    /// Combines the statistics of two tables.
     #[must_use]
     pub fn plus(mut self, other: Spread) -> Spread {
         self.buckets += other.buckets;
@@ -29,7 +28,7 @@ impl Spread {
 }
 
 impl<R: Record> Table<R> {
-    /// Its size alone, or (`counted`) every bucket looked at.
+    /// Returns the table's size and, if `full`, a histogram from a scan of all buckets.
     pub fn spread(&self, counted: bool) -> Spread {
         let buckets_of = match counted {
             true => self.buckets_of(),

@@ -9,7 +9,7 @@ pub enum StrRef<'a> {
     Bytes(&'a [u8]),
 }
 
-/// What OBJECT ENCODING calls it.
+/// A string's encoding, as reported by OBJECT ENCODING.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StringEncoding {
     /// `int`.
@@ -21,7 +21,7 @@ pub enum StringEncoding {
 }
 
 impl<'a> StrRef<'a> {
-    /// The bytes; an integer is printed into `digits`.
+    /// Returns the bytes, formatting an integer into `digits`.
     pub fn bytes(self, digits: &'a mut itoa::Buffer) -> &'a [u8] {
         match self {
             StrRef::Int(n) => digits.format(n).as_bytes(),
@@ -29,17 +29,15 @@ impl<'a> StrRef<'a> {
         }
     }
 
-    /// An owned copy of the bytes.
     pub fn to_vec(self) -> Vec<u8> {
         self.bytes(&mut itoa::Buffer::new()).to_vec()
     }
 
-    /// Length in bytes, as STRLEN counts.
+    /// Returns the length in bytes, as STRLEN does.
     pub fn len(self) -> usize {
         self.bytes(&mut itoa::Buffer::new()).len()
     }
 
-    /// Whether there are no bytes.
     pub fn is_empty(self) -> bool {
         self == StrRef::Bytes(b"")
     }

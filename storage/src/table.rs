@@ -1,22 +1,22 @@
-//! A hash table of thin records that grows and shrinks one bucket at a time.
+//! A hash table of pointer-sized records that grows and shrinks one bucket at a time.
 //!
-//! Linear hashing (Litwin 1980): with `n = 2^level + split` buckets, a key belongs to bucket `hash mod 2^(level+1)`, or
-//! `hash mod 2^level` where that bucket does not exist yet. Growing splits bucket `split` in two, so no insertion ever
-//! pays for more than one bucket, and the load stays even at every size. Only a small table moves when it doubles: so all
-//! that leads to its buckets stands in one cache line.
+//! It uses linear hashing (Litwin 1980): with `n = 2^level + split` buckets, a key belongs to bucket `hash mod
+//! 2^(level+1)`, or to `hash mod 2^level` if that bucket does not exist yet. Growing splits bucket `split`, so an
+//! insert rehashes at most one bucket and the load factor is steady at every size. A small table keeps its buckets in
+//! one block that is reallocated on doubling, so a single cache line of the header is enough to locate them.
 //!
 //! ```text
 //! bucket = one cache line   | tags 7 x u8 | marks, chained: u8 | record | record | ... | record or child |
-//! block                     [0 1 2 3 ... up to 1023]      doubling, moved
-//! segments                  [1024 ... 2047] [2048 ... ]   small ones, then large ones; never moved
+//! block                     [0 1 2 3 ... up to 1023]      reallocated on doubling
+//! segments                  [1024 ... 2047] [2048 ... ]   small, then large; never moved
 //! ```
 //!
-//! A tag is a byte of the hash (0 = free place), so a look-up rarely touches a record that is not the one it wants. A full
-//! bucket hangs a child bucket into its last place. A mark is one bit beside the tag that the owner gives a meaning
-//! (a key of a database is marked when it has a time to live).
+//! Each of a bucket's seven cells has a tag, one byte of the hash (0 means empty), so lookups rarely dereference the
+//! wrong record. A full bucket chains a child bucket from its last cell. Each cell also has a mark bit for the table's
+//! owner; a database marks the keys that have a TTL.
 //!
-//! Cursors of [`Table::scan`] count through the reversed bits of the hash, as Redis's dictionaries do: a cursor says which
-//! hashes have been visited, not which buckets, so splitting and merging in between loses nothing.
+//! [`Table::scan`] cursors increment in reverse bit order, as in Redis's dict. A cursor identifies the hashes visited
+//! rather than the buckets, so splits and merges during a scan lose nothing.
 #![expect(
     unsafe_code,
     reason = "records are one pointer wide and share their place with the child pointer"
@@ -41,22 +41,20 @@ pub use self::hashing::seed_hashing;
 pub use self::iter::Iter;
 use self::segments::{BLOCK_MAX, allocate, block_of, place_of, release, size_of_segment};
 
-/// What a [`Table`] holds: one pointer to a heap block that begins with everything a comparison needs.
+/// An element of a [`Table`]: a pointer to a heap block that starts with the data needed to compare keys.
 ///
 /// # Safety
 /// The type must be exactly one non-null pointer wide, and its key must not change while it is in a table.
 pub unsafe trait Record: Sized {
-    /// The bytes by which it is found.
     fn key(&self) -> &[u8];
 
-    /// Whether it is the one of `key`.
     #[inline]
     fn has_key(&self, key: &[u8]) -> bool {
         same_bytes(self.key(), key)
     }
 }
 
-/// Equality of short byte strings without a call: eight bytes at a time, the last eight overlap those before.
+/// Compares short byte strings without calling `memcmp`, eight bytes at a time with an overlapping final load.
 #[inline]
 fn same_bytes(a: &[u8], b: &[u8]) -> bool {
     const WORD: usize = size_of::<u64>();
@@ -81,24 +79,24 @@ fn same_bytes(a: &[u8], b: &[u8]) -> bool {
     word(a, last) == word(b, last)
 }
 
-/// Records per bucket, in quarters, above which a bucket is split (5.25) and below which two are merged (2).
+/// Load factor thresholds in quarter records per bucket: split above 5.25, merge below 2.
 const SPLIT_ABOVE_QUARTERS: usize = 21;
 const MERGE_BELOW_QUARTERS: usize = 8;
 
-/// See the module.
+/// A linear hash table with cache-line buckets.
 pub struct Table<R: Record> {
-    /// The first buckets, as many as [`block_of`] says.
+    /// The first [`block_capacity`] buckets.
     block: NonNull<Bucket<R>>,
-    /// Which of the other buckets each holds is said by [`place_of`]; null = not in use any more.
+    /// The remaining buckets, addressed by [`locate`]. Freed segments are null.
     segments: Box<[*mut Bucket<R>]>,
-    /// Number of buckets that are full of hashes of `level` bits.
+    /// Number of buckets in use, excluding chained ones.
     buckets: u32,
     /// `2^level - 1` where `2^level <= buckets < 2^(level+1)`.
     mask: u32,
     len: usize,
     marked: usize,
     chained: u32,
-    /// Buckets in the longest chain there has been.
+    /// Length of the longest bucket chain so far.
     depth: u32,
     seed: u64,
     owns: PhantomData<R>,
@@ -117,7 +115,7 @@ impl<R: Record> std::fmt::Debug for Table<R> {
 }
 
 impl<R: Record> Table<R> {
-    /// An empty table of one bucket. Its hashes depend on `seed` and on the secret of [`seed_hashing`].
+    /// Creates an empty table with one bucket. Hashes depend on `seed` and on the secret from [`seed_hashing`].
     pub fn new(seed: u64) -> Self {
         const {
             assert!(
@@ -139,34 +137,32 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// An empty table with the same hash.
+    /// Creates an empty table with the same hash seed.
     pub fn fresh(&self) -> Self {
         Table::new(self.seed)
     }
 
-    /// Number of records.
     #[inline]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Number of records with a mark.
+    /// Returns the number of marked records.
     pub fn marked(&self) -> usize {
         self.marked
     }
 
-    /// Number of buckets, chained ones not counted.
+    /// Returns the number of buckets, excluding chained ones.
     #[inline]
     pub fn buckets(&self) -> usize {
         self.buckets as usize
     }
 
-    /// Bytes of the table itself, without its records. The last segment counts whole, however few of its buckets are in use.
+    /// Returns the table's size in bytes, excluding records but including unused segment capacity.
     pub fn memory(&self) -> usize {
         let segments = self.segments.iter().enumerate();
         let used = segments.filter(|(_, buckets)| !buckets.is_null());
@@ -175,47 +171,46 @@ impl<R: Record> Table<R> {
         (allocated + self.chained as usize) * size_of::<Bucket<R>>() + size_of_val(&*self.segments)
     }
 
-    /// The hash by which this table finds `key`; good for the `*_hashed` calls of this table only.
+    /// Hashes `key`. The result is valid only for this table's `*_hashed` methods.
     #[inline]
     pub fn hash(&self, key: &[u8]) -> u64 {
         hashing::hash(self.seed, key)
     }
 
-    /// The record of `key`.
     #[inline]
     pub fn get(&self, key: &[u8]) -> Option<&R> {
         self.get_hashed(self.hash(key), key)
     }
 
-    /// As [`Table::get`] when the hash is known.
+    /// Like [`Table::get`], with a precomputed hash.
     #[inline]
     pub fn get_hashed(&self, hash: u64, key: &[u8]) -> Option<&R> {
-        // SAFETY: `find` returns places that hold a record, and the loan of `self` keeps it there.
+        // SAFETY: `find` returns occupied cells, and the borrow of `self` keeps the record alive.
         self.find(hash, key).map(|spot| unsafe { spot.record() })
     }
 
-    /// A record that `is_it` accepts; it is asked about all that have this hash, and about some others.
+    /// Returns a record that satisfies `is_match`. Candidates include all records with this hash, and possibly more.
     pub(crate) fn get_where(&self, hash: u64, is_it: impl Fn(&R) -> bool) -> Option<&R> {
         // SAFETY: as above.
         self.find_where(hash, is_it)
             .map(|spot| unsafe { spot.record() })
     }
 
-    /// The record of `key`, to change anything but its key. It may be replaced by a record of the same key.
+    /// Borrows a record mutably. It may be modified or replaced, but its key must not change.
     #[inline]
     pub fn get_mut(&mut self, key: &[u8]) -> Option<&mut R> {
         self.get_mut_hashed(self.hash(key), key)
     }
 
-    /// As [`Table::get_mut`] when the hash is known.
+    /// Like [`Table::get_mut`], with a precomputed hash.
     #[inline]
     pub fn get_mut_hashed(&mut self, hash: u64, key: &[u8]) -> Option<&mut R> {
-        // SAFETY: as in `get_hashed`; the exclusive loan of `self` is the only one.
+        // SAFETY: as in `get_hashed`, and `self` is borrowed exclusively.
         self.find(hash, key)
             .map(|mut spot| unsafe { spot.record_mut() })
     }
 
-    /// Puts `record` in, in place of the one with an equal key, which is handed back. A mark stays as it was.
+    /// Inserts `record` and returns the one it replaces, if any. The mark is preserved.
     pub fn insert(&mut self, record: R) -> Option<R> {
         let hash = self.hash(record.key());
         match self.get_mut_hashed(hash, record.key()) {
@@ -227,7 +222,7 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// Puts a record in whose key is not in the table yet; unmarked. Returns it where it stands.
+    /// Inserts an unmarked record whose key must not be present, and returns a reference to it.
     pub fn insert_new(&mut self, hash: u64, record: R) -> &mut R {
         debug_assert!(self.find(hash, record.key()).is_none());
         if (self.len + 1) * 4 > self.buckets() * SPLIT_ABOVE_QUARTERS {
@@ -235,16 +230,15 @@ impl<R: Record> Table<R> {
         }
         self.len += 1;
         let mut spot = self.add(self.bucket(self.index(hash)), tag(hash), false, record);
-        // SAFETY: the record was just put there, and the loan of `self` is exclusive.
+        // SAFETY: the cell was just filled, and `self` is borrowed exclusively.
         unsafe { spot.record_mut() }
     }
 
-    /// Takes the record of `key` out.
     pub fn remove(&mut self, key: &[u8]) -> Option<R> {
         self.remove_hashed(self.hash(key), key)
     }
 
-    /// As [`Table::remove`] when the hash is known.
+    /// Like [`Table::remove`], with a precomputed hash.
     pub fn remove_hashed(&mut self, hash: u64, key: &[u8]) -> Option<R> {
         let spot = self.find(hash, key)?;
         let head = self.bucket(self.index(hash));
@@ -253,7 +247,7 @@ impl<R: Record> Table<R> {
         Some(record)
     }
 
-    /// All records, bucket by bucket.
+    /// Iterates over all records in bucket order.
     pub fn iter(&self) -> Iter<'_, R> {
         Iter {
             table: self,
@@ -263,12 +257,12 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// The bucket that bucket `index` (not 0) is split from, and merged into.
+    /// Returns the bucket that the nonzero bucket `index` splits from and merges into.
     pub(crate) fn parent(index: usize) -> usize {
         index - (1 << index.ilog2())
     }
 
-    /// The bucket of a hash.
+    /// Returns the bucket index for a hash.
     #[inline]
     pub(crate) fn index(&self, hash: u64) -> usize {
         let mask = u64::from(self.mask);
@@ -280,7 +274,7 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// The bits of the hash that choose bucket `index`.
+    /// Returns the mask of the hash bits that select bucket `index`.
     fn mask_of(&self, index: usize) -> u64 {
         let mask = u64::from(self.mask);
         let half = self.mask as usize + 1;
@@ -310,7 +304,7 @@ impl<R: Record> Table<R> {
         let tag = tag(hash);
         let mut bucket = self.bucket(self.index(hash));
         loop {
-            // SAFETY: a bucket of the table; places whose tag is set hold a record, which lives as long as it is there.
+            // SAFETY: the bucket belongs to the table, and cells with a nonzero tag hold a live record.
             let this = unsafe { bucket.as_ref() };
             let mut hits = matches(this.meta, tag);
             while hits != 0 {
@@ -324,12 +318,12 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// Puts a record into a free place of the chain that begins at `head`.
+    /// Stores a record in a free cell of the chain at `head`.
     fn add(&mut self, head: NonNull<Bucket<R>>, tag: u8, is_marked: bool, record: R) -> Spot<R> {
         self.marked += usize::from(is_marked);
         let (mut bucket, mut depth) = (head, 1);
         loop {
-            // SAFETY: a bucket of the table, exclusively lent.
+            // SAFETY: the bucket belongs to the table, which is borrowed exclusively.
             let this = unsafe { bucket.as_mut() };
             if let Some(place) = this.free_place() {
                 this.fill(place, tag, is_marked, record);
@@ -347,10 +341,10 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// Empties a place, drops the chain's last bucket if that leaves it empty.
+    /// Removes the record from a cell and frees the chain's last bucket if it is now empty.
     fn take(&mut self, head: NonNull<Bucket<R>>, mut spot: Spot<R>) -> R {
         self.len -= 1;
-        // SAFETY: the spot holds a record and its bucket belongs to the chain of `head`, exclusively lent.
+        // SAFETY: the cell is occupied and belongs to the chain at `head`, which is borrowed exclusively.
         let (record, was_marked) = unsafe { spot.bucket.as_mut().clear(spot.place) };
         self.marked -= usize::from(was_marked);
         self.trim(head);
@@ -361,7 +355,7 @@ impl<R: Record> Table<R> {
     fn trim(&mut self, head: NonNull<Bucket<R>>) {
         let mut bucket = head;
         loop {
-            // SAFETY: buckets of one chain, exclusively lent; an empty child is unlinked before it is freed.
+            // SAFETY: the chain is borrowed exclusively, and an empty child is unlinked before it is freed.
             let this = unsafe { bucket.as_mut() };
             let Some(child) = this.child() else { return };
             let below = unsafe { child.as_ref() };
@@ -378,7 +372,7 @@ impl<R: Record> Table<R> {
 }
 
 impl<R: Record + Clone> Clone for Table<R> {
-    /// The same records, found by the same hash; without marks.
+    /// Clones the records and the hash seed, but not the marks.
     fn clone(&self) -> Self {
         let mut table = self.fresh();
         for record in self {
@@ -401,7 +395,7 @@ impl<R: Record> Drop for Table<R> {
             .enumerate()
             .filter(|(_, buckets)| !buckets.is_null())
         {
-            // SAFETY: as of the block; the null ones were left out.
+            // SAFETY: the segment is non-null, was allocated with this size and is now empty.
             unsafe { release(NonNull::new_unchecked(*buckets), size_of_segment(segment)) };
         }
     }

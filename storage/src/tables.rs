@@ -1,14 +1,14 @@
-//! The keys of one database: in one table, or in a table for each slot.
+//! The keys of one database, in a single hash table or in one table per cluster slot.
 //!
-//! A node of a cluster counts, lists, removes and moves the keys of one slot, so it keeps them apart. A slot has a table
-//! from its first key to its last. The hash of a key then names the slot too, so whoever looks up by hash needs no more:
+//! Cluster nodes count, list, delete and migrate keys by slot, so they use per-slot tables. A slot's table exists only
+//! while it has keys. The slot is embedded in each key's hash, so the hash alone locates the table:
 //!
 //! ```text
-//! hash    | tag 8 bits | slot 14 bits | bits that choose the bucket, 42 |
-//! cursor  | cursor within the table of the slot, 50 bits | slot 14 bits |
+//! hash    | tag 8 bits | slot 14 bits | bucket selection 42 bits |
+//! cursor  | cursor within the slot's table 50 bits | slot 14 bits |
 //! ```
 //!
-//! Architecture invariant: which slot a key belongs to is said by a function from outside; see [`Layout`].
+//! Architecture invariant: the caller supplies the function that maps keys to slots; see [`Layout`].
 
 mod slots;
 mod sums;
@@ -19,39 +19,39 @@ use self::slots::Slots;
 use crate::table::{Iter, Record};
 use crate::{Rng, Spread, Table};
 
-/// Slots that keys are kept by. A power of two.
+/// Number of cluster slots, a power of two.
 pub const SLOTS: usize = 1 << SLOT_BITS;
 const SLOT_BITS: u32 = 14;
 
-/// The slot of a key, below [`SLOTS`].
+/// Maps a key to its slot, which must be below [`SLOTS`].
 pub type SlotOf = fn(&[u8]) -> u16;
 
-/// How the keys of a database are kept.
+/// How a database's keys are partitioned.
 #[derive(Debug, Clone, Copy)]
 pub enum Layout {
-    /// In one table.
+    /// A single table.
     Whole,
-    /// In a table for each slot.
+    /// One table per slot.
     BySlot(SlotOf),
 }
 
-/// See the module.
+/// The hash tables of one database, in either [`Layout`].
 #[derive(Debug)]
 pub(crate) enum Tables<R: Record> {
     Whole(Table<R>),
     BySlot(Box<Slots<R>>),
 }
 
-/// The tables of some slots on their way from one shard to another.
+/// The tables of a slot range in transit between shards.
 #[derive(Debug)]
 pub(crate) struct Stretch<R: Record> {
     tables: Vec<(usize, Table<R>)>,
-    /// An empty one that hashes as they do.
+    /// An empty table with the same hash seed.
     blank: Table<R>,
 }
 
 impl<R: Record> Tables<R> {
-    /// No keys. The seed keeps clients from choosing keys that collide.
+    /// Creates empty tables. `seed` protects against hash flooding.
     pub(crate) fn new(layout: Layout, seed: u64) -> Self {
         let table = Table::new(seed);
         match layout {
@@ -60,7 +60,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// The same without keys.
+    /// Creates empty tables with the same layout and seed.
     pub(crate) fn fresh(&self) -> Self {
         match self {
             Tables::Whole(table) => Tables::Whole(table.fresh()),
@@ -68,7 +68,6 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Number of records.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         match self {
@@ -77,14 +76,14 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Makes room for `count` records. Tables by slot grow as they fill: their shares are not known.
+    /// Reserves capacity for `count` records. Does nothing for per-slot tables, whose sizes are unknown.
     pub(crate) fn reserve(&mut self, count: usize) {
         if let Tables::Whole(table) = self {
             table.reserve(count);
         }
     }
 
-    /// Number of records with a mark.
+    /// Returns the number of marked records.
     #[inline]
     pub(crate) fn marked(&self) -> usize {
         match self {
@@ -93,7 +92,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Bytes of the tables, without their records.
+    /// Returns the size of the tables in bytes, excluding records.
     pub(crate) fn memory(&self) -> usize {
         let tables: usize = self.iter().map(Table::memory).sum();
         match self {
@@ -102,12 +101,12 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Number of buckets, chained ones not counted.
+    /// Returns the number of buckets, excluding chained ones.
     pub(crate) fn buckets(&self) -> usize {
         self.iter().map(Table::buckets).sum()
     }
 
-    /// The tables that there are, in the order of the slots.
+    /// Iterates over the existing tables in slot order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Table<R>> {
         let (whole, slots) = match self {
             Tables::Whole(table) => (Some(table), None),
@@ -116,18 +115,18 @@ impl<R: Record> Tables<R> {
         whole.into_iter().chain(slots.into_iter().flatten())
     }
 
-    /// All records, table by table.
+    /// Iterates over all records, table by table.
     pub(crate) fn records(&self) -> impl Iterator<Item = &R> {
         self.iter().flatten()
     }
 
-    /// How the records are spread over the buckets of all tables; see [`Table::spread`].
+    /// Returns the combined statistics of all tables; see [`Table::stats`].
     pub(crate) fn spread(&self, counted: bool) -> Spread {
         let spreads = self.iter().map(|table| table.spread(counted));
         spreads.reduce(Spread::plus).unwrap_or_default()
     }
 
-    /// The hash by which `key` is found; good for the calls of these tables only.
+    /// Hashes `key`. The result is valid only for these tables.
     #[inline]
     pub(crate) fn hash(&self, key: &[u8]) -> u64 {
         match self {
@@ -136,7 +135,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Until [`Tables::forget_hash`] nothing but `key` stands where it stands now, and this is its hash.
+    /// Caches `key`'s hash by address. That memory must not change until [`Tables::clear_cached_hash`].
     #[inline]
     pub(crate) fn remember_hash(&mut self, key: &[u8], hash: u64) {
         if let Tables::BySlot(slots) = self {
@@ -144,7 +143,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Ends [`Tables::remember_hash`].
+    /// Undoes [`Tables::cache_hash`].
     #[inline]
     pub(crate) fn forget_hash(&mut self) {
         if let Tables::BySlot(slots) = self {
@@ -152,7 +151,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// The slot that a hash names; none where keys are not kept by slot.
+    /// Extracts the slot from a hash. Returns `None` without per-slot tables.
     #[inline]
     pub(crate) fn slot_in(&self, hash: u64) -> Option<u16> {
         match self {
@@ -161,7 +160,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Where a record of this hash is, or would be looked for.
+    /// Returns the table in which to look up `hash`.
     #[inline]
     fn table(&self, hash: u64) -> &Table<R> {
         match self {
@@ -170,12 +169,11 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// The record of `key`.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&R> {
         self.get_hashed(self.hash(key), key)
     }
 
-    /// As [`Tables::get`] when the hash is known.
+    /// Like [`Tables::get`], with a precomputed hash.
     #[inline]
     pub(crate) fn get_hashed(&self, hash: u64, key: &[u8]) -> Option<&R> {
         self.table(hash).get_hashed(hash, key)
@@ -186,12 +184,12 @@ impl<R: Record> Tables<R> {
         self.table(hash).get_where(hash, is_it)
     }
 
-    /// The record of `key`, to change anything but its key. It may be replaced by a record of the same key.
+    /// Borrows a record mutably. It may be modified or replaced, but its key must not change.
     pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<&mut R> {
         self.get_mut_hashed(self.hash(key), key)
     }
 
-    /// As [`Tables::get_mut`] when the hash is known.
+    /// Like [`Tables::get_mut`], with a precomputed hash.
     #[inline]
     pub(crate) fn get_mut_hashed(&mut self, hash: u64, key: &[u8]) -> Option<&mut R> {
         let table = match self {
@@ -201,7 +199,7 @@ impl<R: Record> Tables<R> {
         table.get_mut_hashed(hash, key)
     }
 
-    /// Puts a record in whose key is not there yet; unmarked. Returns it where it stands.
+    /// Inserts an unmarked record whose key must not be present, and returns a reference to it.
     #[inline]
     pub(crate) fn insert_new(&mut self, hash: u64, record: R) -> &mut R {
         match self {
@@ -210,7 +208,6 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Takes the record of `key` out.
     #[inline]
     pub(crate) fn remove_hashed(&mut self, hash: u64, key: &[u8]) -> Option<R> {
         match self {
@@ -219,7 +216,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Marks the record of `key`, or takes the mark away.
+    /// Sets or clears the mark of `key`.
     pub(crate) fn mark(&mut self, hash: u64, key: &[u8], on: bool) {
         match self {
             Tables::Whole(table) => table.mark(hash, key, on),
@@ -229,7 +226,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// As [`Table::drain_marked`], over all tables in turn; those without a mark are passed over.
+    /// Like [`Table::drain_marked`], across all tables that have marked records.
     pub(crate) fn drain_marked(
         &mut self,
         start: usize,
@@ -243,7 +240,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// As [`Table::scan`]: a record that is there from the first call to the last is visited at least once.
+    /// Like [`Table::scan`]: a record that exists throughout the scan is visited at least once.
     pub(crate) fn scan(&self, cursor: u64, visit: &mut dyn FnMut(&R)) -> u64 {
         match self {
             Tables::Whole(table) => table.scan(cursor, visit),
@@ -251,7 +248,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// As [`Tables::scan`]; the records may be changed in anything but their key.
+    /// Like [`Tables::scan`], with mutable access. Keys must not change.
     pub(crate) fn scan_mut(&mut self, cursor: u64, visit: &mut dyn FnMut(&mut R)) -> u64 {
         match self {
             Tables::Whole(table) => table.scan_mut(cursor, visit),
@@ -259,7 +256,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// A record chosen with equal chances.
+    /// Returns a uniformly random record.
     pub(crate) fn random(&self, rng: &mut Rng) -> Option<&R> {
         match self {
             Tables::Whole(table) => table.random(rng),
@@ -267,7 +264,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// A marked record chosen with equal chances.
+    /// Returns a uniformly random marked record.
     pub(crate) fn random_marked(&self, rng: &mut Rng) -> Option<&R> {
         match self {
             Tables::Whole(table) => table.random_marked(rng),
@@ -275,7 +272,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// See [`Table::iter_from_random`]; at most to the end of a slot.
+    /// Like [`Table::iter_from_random`], but stays within one slot.
     pub(crate) fn iter_from_random(&self, rng: &mut Rng, marked: bool) -> Option<Iter<'_, R>> {
         match self {
             Tables::Whole(table) => table.iter_from_random(rng, marked),
@@ -283,7 +280,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Asks the processor for what leads to the buckets of the table of `hash`, if there is more than one table.
+    /// Prefetches the header of the per-slot table for `hash`.
     #[inline]
     pub(crate) fn prefetch_table(&self, hash: u64) {
         if let Tables::BySlot(slots) = self {
@@ -315,7 +312,7 @@ impl<R: Record> Tables<R> {
         self.table(hash).prefetch_rest(hash, size);
     }
 
-    /// The table of a slot, if it has one; none where keys are not kept by slot.
+    /// Returns a slot's table, or `None` if it is empty or there are no per-slot tables.
     pub(crate) fn slot(&self, slot: u16) -> Option<&Table<R>> {
         match self {
             Tables::Whole(_) => None,
@@ -323,7 +320,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Takes the table of a slot out.
+    /// Removes and returns a slot's table.
     pub(crate) fn take_slot(&mut self, slot: u16) -> Option<Table<R>> {
         match self {
             Tables::Whole(_) => None,
@@ -331,7 +328,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Whether records of this hash are here, if they are anywhere in tables that [`Tables::absorb`] was given.
+    /// Returns whether a table exists for `hash`.
     pub(crate) fn covers(&self, hash: u64) -> bool {
         match self {
             Tables::Whole(_) => true,
@@ -339,10 +336,10 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Takes in the tables of slots that have none here, and hands back the rest.
+    /// Takes from `other` the tables of slots that have none here, and returns the rest.
     ///
     /// # Panics
-    /// If they are of another layout.
+    /// If the layouts differ.
     pub(crate) fn absorb(&mut self, mut other: Tables<R>) -> Tables<R> {
         match (&mut *self, &mut other) {
             (Tables::Whole(_), Tables::Whole(_)) => {}
@@ -352,8 +349,8 @@ impl<R: Record> Tables<R> {
         other
     }
 
-    /// Where to cut the slots into `count` stretches of about as many records each: the first slot of each but the first
-    /// stretch. None if one would have no record, or records are not kept by slot.
+    /// Splits the slots into `count` ranges with similar record counts and returns the first slot of every range but
+    /// the first. Returns `None` if a range would be empty or there are no per-slot tables.
     pub(crate) fn divide(&self, count: usize) -> Option<Vec<usize>> {
         match self {
             Tables::Whole(_) => None,
@@ -361,7 +358,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Takes the tables of these slots out; none where records are not kept by slot.
+    /// Removes and returns the tables of `slots`, or `None` without per-slot tables.
     pub(crate) fn take_stretch(&mut self, slots: Range<usize>) -> Option<Stretch<R>> {
         match self {
             Tables::Whole(_) => None,
@@ -369,10 +366,10 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// Puts tables in whose slots have none here. Keys are hashed from now on as there, where the tables have come from.
+    /// Inserts transferred tables. If there are no records yet, also adopts their hash seed.
     ///
     /// # Panics
-    /// If a slot has a table, or records are not kept by slot.
+    /// If a slot already has a table, or there are no per-slot tables.
     pub(crate) fn put_stretch(&mut self, stretch: Stretch<R>) {
         match self {
             Tables::Whole(_) => unreachable!("stretches are of tables by slot"),
@@ -380,7 +377,7 @@ impl<R: Record> Tables<R> {
         }
     }
 
-    /// As [`Tables::absorb`], of the table of one slot.
+    /// Like [`Tables::merge_missing`], for a single slot.
     pub(crate) fn absorb_slot(&mut self, slot: u16, table: Table<R>) -> Option<Table<R>> {
         match self {
             Tables::Whole(_) => Some(table),

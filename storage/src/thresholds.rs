@@ -1,4 +1,4 @@
-//! Where a collection leaves its packed form. Redis's parameters, with Redis's defaults.
+//! Size limits of the packed encodings, with Redis's parameter names and defaults.
 
 /// Limits of the packed encodings. They apply to the write that crosses them; nothing is converted when they change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,9 +19,9 @@ pub struct Thresholds {
     pub zset_max_listpack_entries: usize,
     /// `zset-max-listpack-value`: bytes of a member.
     pub zset_max_listpack_value: usize,
-    /// `stream-node-max-bytes`: bytes of a node; 0 = as many as fit.
+    /// `stream-node-max-bytes`: bytes per node; 0 means unlimited.
     pub stream_node_max_bytes: usize,
-    /// `stream-node-max-entries`: entries of a node; 0 = as many as fit.
+    /// `stream-node-max-entries`: entries per node; 0 means unlimited.
     pub stream_node_max_entries: usize,
 }
 

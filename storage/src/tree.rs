@@ -1,21 +1,21 @@
-//! An ordered sequence that knows the rank of everything: a B+tree whose inner nodes count what is below them.
+//! An order-statistic B+tree: inner nodes store subtree sizes, so items can be found by rank.
 //!
-//! The tree compares nothing by itself. Every operation is given `before`, which says of an item whether it stands before the
-//! place that is meant; it must be true of a beginning of the sequence and false of the rest.
+//! The tree has no comparator. Operations take a predicate `before`, which must be true for a prefix of the sequence
+//! and false for the rest, as for `slice::partition_point`.
 
 use std::ops::Range;
 
-/// Most items of a leaf and most children of an inner node. A full one is divided.
+/// Maximum items per leaf and children per inner node. Full nodes are split.
 const LEAF_MAX: usize = 64;
 const INNER_MAX: usize = 64;
-/// Neighbours that hold no more than this together are joined.
+/// Siblings are merged if together they hold at most this many entries.
 const JOIN_MAX: usize = 48;
 /// Leaves grow by this many items at a time.
 const LEAF_STEP: usize = 8;
-/// Items that stay behind when a leaf is divided by appending to it: sorted input fills leaves well.
+/// Entries kept in the left node when an append causes a split, so that sorted input packs densely.
 const LEFT_BEHIND: usize = 60;
 
-/// See the module.
+/// An ordered sequence with logarithmic insertion, removal and rank queries.
 #[derive(Debug, Clone)]
 pub struct Tree<T> {
     root: Node<T>,
@@ -29,9 +29,9 @@ enum Node<T> {
 
 #[derive(Debug, Clone)]
 struct Child<T> {
-    /// Items below.
+    /// Number of items in the subtree.
     count: usize,
-    /// The first of them.
+    /// The subtree's first item.
     first: T,
     node: Box<Node<T>>,
 }
@@ -45,17 +45,15 @@ impl<T: Copy> Default for Tree<T> {
 }
 
 impl<T: Copy> Tree<T> {
-    /// Number of items.
     pub fn len(&self) -> usize {
         self.root.count()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Puts `item` in after all items that stand before it.
+    /// Inserts `item` after all items that satisfy `before`.
     pub fn insert(&mut self, item: T, before: impl Fn(&T) -> bool) {
         if let Some(right) = self.root.insert(item, &before) {
             let left = std::mem::replace(&mut self.root, Node::Inner(Vec::with_capacity(4)));
@@ -65,13 +63,13 @@ impl<T: Copy> Tree<T> {
         }
     }
 
-    /// Takes out the first item that does not stand before the place.
+    /// Removes the first item that does not satisfy `before`.
     pub fn remove(&mut self, before: impl Fn(&T) -> bool) -> Option<T> {
         let rank = self.rank(before);
         self.remove_at(rank)
     }
 
-    /// Takes out item number `rank`.
+    /// Removes the item at `rank`.
     pub fn remove_at(&mut self, rank: usize) -> Option<T> {
         if rank >= self.len() {
             return None;
@@ -88,7 +86,7 @@ impl<T: Copy> Tree<T> {
         Some(item)
     }
 
-    /// Takes out the items of a range of ranks, and shows each to `removed`.
+    /// Removes a range of ranks, passing each item to `removed`.
     pub fn remove_range(&mut self, range: Range<usize>, mut removed: impl FnMut(T)) {
         for _ in range.clone() {
             if let Some(item) = self.remove_at(range.start) {
@@ -97,7 +95,7 @@ impl<T: Copy> Tree<T> {
         }
     }
 
-    /// Number of items that stand before the place.
+    /// Counts the items that satisfy `before`.
     pub fn rank(&self, before: impl Fn(&T) -> bool) -> usize {
         let (mut node, mut rank) = (&self.root, 0);
         loop {
@@ -117,13 +115,12 @@ impl<T: Copy> Tree<T> {
         }
     }
 
-    /// Item number `rank`.
     pub fn get(&self, rank: usize) -> Option<T> {
         let (leaf, at) = self.leaf(rank)?;
         leaf.get(at).copied()
     }
 
-    /// The items from number `rank` on, in order.
+    /// Iterates forwards from `rank`.
     pub fn iter_from(&self, rank: usize) -> Iter<'_, T> {
         Iter {
             tree: self,
@@ -132,7 +129,7 @@ impl<T: Copy> Tree<T> {
         }
     }
 
-    /// The items from number `rank` back to the first, in reverse order.
+    /// Iterates backwards from `rank`.
     pub fn iter_back_from(&self, rank: usize) -> Back<'_, T> {
         Back {
             tree: self,
@@ -145,12 +142,12 @@ impl<T: Copy> Tree<T> {
         }
     }
 
-    /// Bytes on the heap.
+    /// Returns heap usage in bytes.
     pub fn memory(&self) -> usize {
         self.root.memory()
     }
 
-    /// The leaf that holds item number `rank`, and its place there.
+    /// Returns the leaf that holds the item at `rank`, and the item's index in it.
     fn leaf(&self, mut rank: usize) -> Option<(&[T], usize)> {
         let mut node = &self.root;
         loop {
@@ -191,7 +188,7 @@ impl<T: Copy> Node<T> {
         }
     }
 
-    /// Returns the right half if the node had to be divided.
+    /// Inserts an item. Returns the new right sibling if the node was split.
     fn insert(&mut self, item: T, before: &impl Fn(&T) -> bool) -> Option<Node<T>> {
         match self {
             Node::Leaf(items) => {
@@ -241,7 +238,7 @@ impl<T: Copy> Node<T> {
         }
     }
 
-    /// Takes out item number `rank`, which is there.
+    /// Removes the item at `rank`, which must be in range.
     fn remove(&mut self, mut rank: usize) -> T {
         match self {
             Node::Leaf(items) => items.remove(rank),
@@ -284,7 +281,7 @@ impl<T: Copy> Node<T> {
     }
 }
 
-/// Drops an empty child; joins a thin one with a neighbour.
+/// Removes an empty child, or merges an underfull one with a sibling.
 fn join<T: Copy>(children: &mut Vec<Child<T>>, at: usize) {
     if children[at].count == 0 {
         children.remove(at);
@@ -348,9 +345,9 @@ impl<T: Copy> Iterator for Iter<'_, T> {
 #[derive(Debug)]
 pub struct Back<'a, T> {
     tree: &'a Tree<T>,
-    /// Items that are still to come.
+    /// Number of items remaining.
     left: usize,
-    /// Those of them that stand in the current leaf.
+    /// The remaining items of the current leaf.
     leaf: &'a [T],
 }
 

@@ -1,4 +1,4 @@
-//! What a key holds, as an owned value and as a loan.
+//! Owned and borrowed values.
 
 use std::borrow::Cow;
 
@@ -11,16 +11,16 @@ use crate::{Shared, Spread, StrRef};
 
 macro_rules! values {
     ($($name:ident $word:literal $read:ident $write:ident $create:ident;)*) => {
-        /// An owned value on its way into or out of a [`crate::Db`].
+        /// An owned value, as inserted into or removed from a [`crate::Db`].
         #[derive(Debug)]
         pub enum Value {
-            /// Any bytes; stored as an integer where they are one.
+            /// A string, integer-encoded if it is a canonical decimal.
             String(Vec<u8>),
-            /// Bytes that are no integer even where they could be one: what INCRBYFLOAT leaves.
+            /// A string that is never integer-encoded, such as the result of INCRBYFLOAT.
             Text(Vec<u8>),
-            /// Bytes that were edited in place: `raw`, however few.
+            /// A string that was edited in place and is `raw` at any length.
             Edited(Vec<u8>),
-            /// Many bytes that others may hold too.
+            /// A long string whose buffer may be shared.
             Shared(Shared),
             $(
                 #[doc = concat!("A `", $word, "`.")]
@@ -28,10 +28,9 @@ macro_rules! values {
             )*
         }
 
-        /// A value lent by a [`crate::Db`].
+        /// A value borrowed from a [`crate::Db`].
         #[derive(Debug, Clone, Copy)]
         pub enum ValueRef<'a> {
-            /// Any bytes.
             String(StrRef<'a>),
             $(
                 #[doc = concat!("A `", $word, "`.")]
@@ -51,7 +50,7 @@ macro_rules! values {
         }
 
         impl Kind {
-            /// The name that TYPE answers.
+            /// Returns the name reported by TYPE.
             pub fn name(self) -> &'static str {
                 match self {
                     Kind::String => "string",
@@ -61,7 +60,6 @@ macro_rules! values {
         }
 
         impl Value {
-            /// Its type.
             pub fn kind(&self) -> Kind {
                 match self {
                     Value::String(_) | Value::Text(_) | Value::Edited(_) | Value::Shared(_) => Kind::String,
@@ -69,7 +67,7 @@ macro_rules! values {
                 }
             }
 
-            /// The value, to be read.
+            /// Borrows the value.
             pub fn lend(&self) -> ValueRef<'_> {
                 match self {
                     Value::String(bytes) | Value::Text(bytes) | Value::Edited(bytes) => {
@@ -80,7 +78,7 @@ macro_rules! values {
                 }
             }
 
-            /// Elements or members; 1 for a string. What it costs to drop.
+            /// Returns the number of elements, or 1 for a string. Estimates the cost of freeing the value.
             pub fn len(&self) -> usize {
                 match self {
                     Value::String(_) | Value::Text(_) | Value::Edited(_) | Value::Shared(_) => 1,
@@ -90,7 +88,6 @@ macro_rules! values {
         }
 
         impl<'a> ValueRef<'a> {
-            /// Its type.
             pub fn kind(self) -> Kind {
                 match self {
                     ValueRef::String(_) => Kind::String,
@@ -98,7 +95,7 @@ macro_rules! values {
                 }
             }
 
-            /// Whether its key must go, for a collection is empty.
+            /// Returns whether the key should be deleted because its collection is empty.
             pub(crate) fn is_spent(self) -> bool {
                 match self {
                     ValueRef::String(_) => false,
@@ -117,62 +114,61 @@ macro_rules! values {
 }
 with_collections!(values);
 
-/// The key holds another kind of value than the one asked for.
+/// The key holds a value of a different type (WRONGTYPE).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WrongType;
 
 impl Value {
-    /// A collection without elements.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
 impl<'a> ValueRef<'a> {
-    /// What OBJECT ENCODING says of a collection; [`crate::Db::string_encoding`] tells it of a string.
+    /// Returns a collection's OBJECT ENCODING. For strings, use [`crate::Db::string_encoding`].
     pub fn encoding(self) -> Option<&'static str> {
         Some(self.collection().ok()?.encoding())
     }
 
-    /// How a collection is spread over the buckets of a table; none where it is in no table.
+    /// Returns hash table statistics, or `None` if the encoding has no table.
     pub fn spread(self, counted: bool) -> Option<Spread> {
         self.collection().ok()?.spread(counted)
     }
 
-    /// The listpack that holds all of a collection, if one does.
+    /// Returns the listpack, if the value is encoded as a single one.
     pub fn listpack(self) -> Option<Cow<'a, [u8]>> {
         self.collection().ok()?.listpack()
     }
 
-    /// Bytes of a collection on the heap; members of a large one are counted by a sample (0 = all).
+    /// Returns a collection's heap usage in bytes, estimated from `samples` members (0 means all).
     pub(crate) fn memory(self, samples: usize) -> usize {
         self.collection().map_or(0, |value| value.memory(samples))
     }
 
-    /// The number of the type that an RDB file stores it as.
+    /// Returns the RDB type byte.
     pub(crate) fn number(self) -> u8 {
         self.collection()
             .map_or(rdb::STRING, |value| value.number())
     }
 
-    /// The oldest version of RDB files whose readers know the value.
+    /// Returns the minimum RDB version that can hold the value.
     pub(crate) fn version(self) -> u32 {
         self.collection()
             .map_or(rdb::VERSION, |value| value.version())
     }
 
-    /// What an RDB file says first of a collection whose members have times.
+    /// Returns the earliest member expiry, if the RDB encoding starts with it.
     pub(crate) fn least_time(self) -> Option<i64> {
         self.collection().ok()?.least_time()
     }
 
-    /// Writes more of these pieces; true after the last one.
+    /// Continues writing a collection's RDB encoding. Returns `true` when done.
     pub(crate) fn write(self, part_writer: &mut PartWriter<'_>) -> bool {
         self.collection()
             .map_or(true, |value| value.write(part_writer))
     }
 
-    /// The next of the requests that make a collection; true if it is the last.
+    /// Builds the next AOF request that recreates a collection. Returns `true` for the last one.
     pub(crate) fn request(self, words: &mut Words<'_>, at: &mut Position) -> bool {
         self.collection()
             .map_or(true, |value| value.request(words, at))

@@ -1,8 +1,9 @@
-//! Integers of variable length (LEB128): seven bits a byte, the lowest first; the high bit says that more follow.
+//! Variable-length integers (LEB128): seven bits per byte, least significant first, with the high bit as a continuation
+//! flag.
 //!
-//! For blocks that this crate has written itself: reading past their end panics.
+//! Only for trusted data written by this crate: reading past the end panics.
 
-/// Bytes of the longest one.
+/// Maximum encoded size in bytes.
 pub(crate) const MAX: usize = 10;
 
 /// Appends a number.
@@ -23,7 +24,7 @@ pub(crate) fn write_back(out: &mut Vec<u8>, number: u64) {
     out[start..].reverse();
 }
 
-/// The number at `at`, which is moved behind it.
+/// Reads the number at `at` and advances `at` past it.
 #[inline]
 pub(crate) fn read(bytes: &[u8], at: &mut usize) -> u64 {
     decode(|| {
@@ -32,7 +33,7 @@ pub(crate) fn read(bytes: &[u8], at: &mut usize) -> u64 {
     })
 }
 
-/// The number that ends before `end`, which is moved to its start.
+/// Reads the number that ends at `end` and moves `end` to its start.
 #[inline]
 pub(crate) fn read_back(bytes: &[u8], end: &mut usize) -> u64 {
     decode(|| {
@@ -41,7 +42,7 @@ pub(crate) fn read_back(bytes: &[u8], end: &mut usize) -> u64 {
     })
 }
 
-/// Bytes that a number takes.
+/// Returns the encoded size in bytes.
 #[inline]
 pub(crate) fn size(number: u64) -> usize {
     (number | 1).ilog2() as usize / 7 + 1

@@ -1,11 +1,11 @@
-//! Vector sets: elements that have a vector each, and are found by how alike their vectors are.
+//! Vector sets: named vectors with similarity search.
 //!
 //! ```text
-//!   names, sorted ── number ──┬── vectors.rs   vectors of length one, quantised      kernels.rs  sums over their components
-//!                             ├── graph.rs     who is near whom   walk.rs  searches   rows.rs     where all that lies
-//!                             └── name, attributes, length   loading.rs  out of files   projection.rs  fewer dimensions
+//!   sorted names ── index ──┬── vectors.rs  normalized, quantised vectors    kernels.rs  distance kernels
+//!                           ├── graph.rs    HNSW graph    search.rs  searches    rows.rs  chunked storage
+//!                           └── name, attributes, norm    loader.rs  RDB loading    projection.rs  REDUCE
 //! ```
-//! Numbers have no gaps: the last element takes that of one that goes.
+//! Element indexes are dense: a removal moves the last element into the gap.
 
 mod graph;
 mod kernels;
@@ -30,34 +30,33 @@ pub(crate) use self::loading::{LoadedElement, Loading};
 pub use self::projection::MATRIX_MAX;
 pub(crate) use self::projection::Projection;
 
-/// Most components of a vector.
+/// Maximum number of dimensions.
 pub const DIMENSIONS_MAX: usize = 1 << 16;
-/// What a set may have for [`Shape::links`].
+/// The valid range of [`Shape::links`].
 pub const LINKS: RangeInclusive<usize> = 4..=4096;
 
-/// How the components of vectors are kept.
+/// The storage format of vector components.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quantization {
-    /// As floats of 32 bits.
+    /// 32-bit floats.
     None,
-    /// As whole numbers of 8 bits.
+    /// 8-bit integers.
     Int8,
-    /// As their signs.
+    /// One sign bit per component.
     Binary,
 }
 
-/// What all vectors of a set have in common.
+/// Parameters shared by all vectors of a set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shape {
-    /// Components of each that are kept.
+    /// Number of stored dimensions.
     pub dimensions: usize,
-    /// How they are kept.
     pub quantization: Quantization,
-    /// Neighbours that a new element is linked with: more find more, and take longer.
+    /// HNSW `M`: links per new element. Higher values improve recall but cost time.
     pub links: usize,
 }
 
-/// See the module. One pointer wide.
+/// A vector set value, one pointer wide.
 #[derive(Debug, Clone)]
 pub struct VectorSet(Box<Parts>);
 
@@ -68,12 +67,12 @@ struct Parts {
     elements: Rows<Element>,
     vectors: Vectors,
     graph: Graph,
-    /// Numbers of the elements by their names.
+    /// Element indexes, sorted by name.
     sorted: Tree<u32>,
     with_attributes: usize,
-    /// Elements that were ever put in, ...
+    /// Total number of insertions.
     added: u64,
-    /// ... and those with others that went.
+    /// Total number of insertions and removals.
     changes: u64,
     id: u64,
 }
@@ -82,28 +81,26 @@ struct Parts {
 struct Element {
     name: Member,
     attributes: Option<Member>,
-    /// Length of the vector that was given.
+    /// The L2 norm of the original vector.
     length: f32,
 }
 
-/// What a search finds.
+/// A search result.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Found<'a> {
-    /// The element.
     pub name: &'a [u8],
-    /// Its attributes, if it has any.
     pub attributes: Option<&'a [u8]>,
-    /// From 0 (its vector points the same way) to 2 (the opposite way).
+    /// Cosine distance, from 0 (same direction) to 2 (opposite).
     pub distance: f32,
 }
 
-/// A search that can rest: see [`VectorSet::search`].
+/// A resumable search; see [`VectorSet::search`].
 #[derive(Debug)]
 pub struct Search {
-    /// The vector that is looked for, alone.
+    /// Holds only the query vector.
     wanted: Vectors,
     way: Way,
-    /// Changes of the set before it began.
+    /// The set's change count when the search started.
     changes: u64,
 }
 
@@ -114,7 +111,7 @@ enum Way {
 }
 
 impl Default for VectorSet {
-    /// For vectors of one component: whoever makes a set says [`VectorSet::new`].
+    /// Creates a one-dimensional placeholder; real sets use [`VectorSet::new`].
     fn default() -> Self {
         let shape = Shape {
             dimensions: 1,
@@ -126,11 +123,11 @@ impl Default for VectorSet {
 }
 
 impl VectorSet {
-    /// Without elements. Vectors have `input` components if that is given, and are reduced to those of the shape. `id` tells it
-    /// from others.
+    /// Creates an empty set with a unique `id`. If `input` is set, vectors of that dimension are projected down to the
+    /// shape's.
     ///
     /// # Panics
-    /// If there are no dimensions.
+    /// If the shape has no dimensions.
     pub fn new(shape: Shape, input: Option<usize>, id: u64) -> Self {
         let projection = input.map(|input| Projection::new(input, shape.dimensions));
         VectorSet::with_projection(shape, projection, id)
@@ -151,47 +148,44 @@ impl VectorSet {
         }))
     }
 
-    /// What its vectors have in common.
     pub fn shape(&self) -> Shape {
         self.0.shape
     }
 
-    /// Components of a vector that comes, if it is reduced.
+    /// Returns the input dimension, if the set uses a projection.
     pub fn input(&self) -> Option<usize> {
         self.0.projection.as_ref().map(Projection::input)
     }
 
-    /// What tells it from others.
+    /// Returns the set's unique ID.
     pub fn id(&self) -> u64 {
         self.0.id
     }
 
-    /// Number of elements.
     pub fn len(&self) -> usize {
         self.0.elements.len() as usize
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Number of elements with attributes.
+    /// Returns the number of elements with attributes.
     pub fn with_attributes(&self) -> usize {
         self.0.with_attributes
     }
 
-    /// How often an element was put in.
+    /// Returns the total number of insertions.
     pub fn added(&self) -> u64 {
         self.0.added
     }
 
-    /// The highest level of the graph.
+    /// Returns the highest level of the graph.
     pub fn level(&self) -> usize {
         self.0.graph.level()
     }
 
-    /// A vector in as many dimensions as the set has, if it must be reduced.
+    /// Applies the set's projection, if any.
     pub fn reduce(&self, vector: Vec<f32>) -> Vec<f32> {
         match &self.0.projection {
             Some(projection) => projection.apply(&vector),
@@ -199,8 +193,8 @@ impl VectorSet {
         }
     }
 
-    /// Puts an element in, or gives it another vector; true if it is new. Its vector has the dimensions of the set. `effort`
-    /// neighbours are looked at.
+    /// Inserts an element or replaces its vector, and returns whether it is new. `vector` must have the set's
+    /// dimension; `effort` is the number of neighbour candidates (EF).
     pub fn add(&mut self, name: &[u8], vector: &[f32], effort: usize, rng: &mut Rng) -> bool {
         let known = self.take(name);
         let is_new = known.is_none();
@@ -222,7 +216,7 @@ impl VectorSet {
         is_new
     }
 
-    /// Takes an element out; false if it is not there.
+    /// Removes an element. Returns whether it existed.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         self.take(name).is_some()
     }
@@ -238,7 +232,7 @@ impl VectorSet {
         parts.changes += 1;
         let last = parts.elements.len() - 1;
         if number != last {
-            // The last element gets this number: where it stands among the names the number changes.
+            // The last element moves to this index, so update its entry in the name order.
             let elements = &parts.elements;
             let moved = elements.get(last)[0].name.bytes();
             let before = |other: &u32| elements.get(*other)[0].name.bytes() < moved;
@@ -252,7 +246,7 @@ impl VectorSet {
         Some(element)
     }
 
-    /// Number of names before this one, and itself if `with_it`.
+    /// Counts the names before `name`, and `name` itself if `inclusive`.
     fn rank(&self, name: &[u8], with_it: bool) -> usize {
         self.0.sorted.rank(|other| {
             let other = self.element(*other).name.bytes();
@@ -269,18 +263,17 @@ impl VectorSet {
         &self.0.elements.get(number)[0]
     }
 
-    /// Whether there is such an element.
     pub fn contains(&self, name: &[u8]) -> bool {
         self.find(name).is_some()
     }
 
-    /// The attributes of an element, none if it has none; none of those if there is no such element.
+    /// Returns an element's attributes, `Some(None)` if it has none, or `None` if it is missing.
     pub fn attributes(&self, name: &[u8]) -> Option<Option<&[u8]>> {
         let element = self.element(self.find(name)?);
         Some(element.attributes.as_ref().map(Member::bytes))
     }
 
-    /// Gives an element attributes, or takes them away; false if there is no such element.
+    /// Sets or clears an element's attributes. Returns whether the element exists.
     pub fn set_attributes(&mut self, name: &[u8], attributes: Option<&[u8]>) -> bool {
         let Some(number) = self.find(name) else {
             return false;
@@ -293,7 +286,7 @@ impl VectorSet {
         true
     }
 
-    /// The vector of an element, nearly as it was given; in fewer dimensions if it was reduced.
+    /// Reconstructs an element's approximate vector, after any projection.
     pub fn vector(&self, name: &[u8]) -> Option<Vec<f32>> {
         let number = self.find(name)?;
         Some(
@@ -303,14 +296,13 @@ impl VectorSet {
         )
     }
 
-    /// The vector of an element as it is kept: the bytes, the length that it had, and what the largest whole number stands for if
-    /// components are kept as such.
+    /// Returns an element's stored bytes, its original norm and, for int8, its quantization range.
     pub fn raw(&self, name: &[u8]) -> Option<(Vec<u8>, f32, Option<f32>)> {
         self.find(name).map(|number| self.raw_of(number))
     }
 
-    /// Looks for the `most` elements whose vectors are most like this one, which has the dimensions of the set. The links of
-    /// `effort` elements are followed; without that all are compared. [`VectorSet::go_on`] does it.
+    /// Starts a search for the `limit` nearest elements; run it with [`VectorSet::resume_search`]. `vector` must have
+    /// the set's dimension. `effort` limits the nodes expanded; `None` selects an exact linear scan.
     pub fn search(&self, vector: &[f32], most: usize, effort: Option<usize>) -> Search {
         let parts = &*self.0;
         let (most, mut wanted) = (most.min(self.len()), Vectors::new(parts.shape));
@@ -327,8 +319,8 @@ impl VectorSet {
         }
     }
 
-    /// Goes on with a search of this set, which may have been changed meanwhile; true at its end. `work` = bytes that may still be
-    /// looked at. `accepts` says of the attributes of an element whether it may be found, and how much it has looked at.
+    /// Advances a search by up to `budget` bytes and returns `true` when it is done. The set may change between calls.
+    /// `accepts` filters on attributes and also returns the bytes it examined.
     pub fn go_on(
         &self,
         search: &mut Search,
@@ -337,7 +329,7 @@ impl VectorSet {
     ) -> bool {
         let parts = &*self.0;
         let (vectors, from) = (&parts.vectors, search.wanted.get(0));
-        // While a search rests elements may go.
+        // Elements may have been removed while the search was paused.
         let mut accepts = |number| match number < parts.elements.len() {
             true => accepts(self.attributes_of(number)),
             false => (false, 0),
@@ -351,7 +343,7 @@ impl VectorSet {
         }
     }
 
-    /// What a search has found, the most alike first.
+    /// Returns a search's results, nearest first.
     pub fn found(&self, search: Search) -> impl Iterator<Item = Found<'_>> {
         let (parts, from) = (&*self.0, search.wanted.get(0));
         let mut found = match search.way {
@@ -359,7 +351,7 @@ impl VectorSet {
             Way::All(tour) => tour.end(),
         };
         if search.changes != parts.changes {
-            // Numbers may have gone to others.
+            // Indexes may now refer to other elements, so recompute the distances.
             let numbers = found.iter().map(|near| near.number());
             let mut numbers: Vec<u32> = numbers.filter(|at| *at < parts.elements.len()).collect();
             numbers.sort_unstable();
@@ -383,7 +375,7 @@ impl VectorSet {
         })
     }
 
-    /// The neighbours of an element in the graph with their distances, from its highest level down to level 0.
+    /// Returns an element's neighbours with their distances, from its highest level down to level 0.
     pub fn links(&self, name: &[u8]) -> Option<impl Iterator<Item = Vec<Found<'_>>>> {
         let number = self.find(name)?;
         let node = self.0.graph.node(number);
@@ -395,7 +387,7 @@ impl VectorSet {
         }))
     }
 
-    /// The name of an element by its number, and its attributes.
+    /// Returns the name and attributes of the element at `index`.
     pub(crate) fn texts(&self, number: u32) -> (&[u8], Option<&[u8]>) {
         (
             self.element(number).name.bytes(),
@@ -403,19 +395,19 @@ impl VectorSet {
         )
     }
 
-    /// As [`VectorSet::raw`], by the number of an element.
+    /// Like [`VectorSet::raw`], by element index.
     pub(crate) fn raw_of(&self, number: u32) -> (Vec<u8>, f32, Option<f32>) {
         let (bytes, range) = self.0.vectors.raw(number);
         (bytes, self.element(number).length, range)
     }
 
-    /// The numbers of the neighbours of an element, from level 0 on.
+    /// Iterates over an element's neighbour indexes per level, from level 0 up.
     pub(crate) fn neighbours(&self, number: u32) -> impl Iterator<Item = &[u32]> {
         let node = self.0.graph.node(number);
         (0..=node.level()).map(|level| node.links(level))
     }
 
-    /// Most links that a node has on a level, unless it would have none without more.
+    /// Returns the link limit for a level. It may be exceeded to keep a node reachable.
     pub(crate) fn room(&self, level: usize) -> usize {
         self.0.graph.room(level)
     }
@@ -424,20 +416,20 @@ impl VectorSet {
         self.0.projection.as_ref()
     }
 
-    /// Number `rank` of the names in their order.
+    /// Returns the name at `rank` in lexicographic order.
     pub fn name(&self, rank: usize) -> Option<&[u8]> {
         let number = self.0.sorted.get(rank)?;
         Some(self.element(number).name.bytes())
     }
 
-    /// The names from `start` on, or behind it, in order.
+    /// Iterates over the names from `start` in order.
     pub fn names_from(&self, start: &[u8], with_it: bool) -> impl Iterator<Item = &[u8]> {
         let rank = self.rank(start, !with_it);
         let numbers = self.0.sorted.iter_from(rank);
         numbers.map(|number| self.element(number).name.bytes())
     }
 
-    /// Bytes on the heap; names and attributes are counted by a sample of at most `samples` elements (0 = all).
+    /// Returns heap usage in bytes. Names and attributes are estimated from at most `samples` elements (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
         let parts = &*self.0;
         let projection = parts.projection.as_ref().map_or(0, Projection::memory);

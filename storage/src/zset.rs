@@ -1,8 +1,8 @@
-//! Sorted sets: a listpack of member and score pairs in order while they are small; beyond that a table from member to score
-//! and a counted tree in the order of `(score, member)`.
+//! Sorted sets: an ordered listpack of member-score pairs while small, then a hash table from member to score plus an
+//! order-statistic tree on `(score, member)`.
 //!
-//! The tree does not hold the members but handles to the table's pairs. Invariant: the handles in the tree are those of the
-//! pairs in the table, one each; a pair's block never moves, for only its score changes, in place.
+//! The tree stores pointers to the table's pairs. Invariant: it has exactly one pointer per pair, and pairs never move,
+//! because scores are updated in place.
 
 mod bulk;
 mod choose;
@@ -16,7 +16,7 @@ use crate::table::Table;
 use crate::tree::{self, Tree};
 use crate::{Rng, Spread, StrRef, Thresholds};
 
-/// See the module. Two words.
+/// A sorted set value, two words wide.
 #[derive(Debug)]
 pub enum Zset {
     /// `listpack`
@@ -34,7 +34,7 @@ pub struct Indexed {
     order: Tree<Item>,
 }
 
-/// A place in the order.
+/// An entry of the tree.
 #[derive(Debug, Clone, Copy)]
 struct Item {
     score: f64,
@@ -48,7 +48,6 @@ impl Default for Zset {
 }
 
 impl Zset {
-    /// Number of members.
     pub fn len(&self) -> usize {
         match self {
             Zset::Packed(pack) => pack.len() / 2,
@@ -56,7 +55,6 @@ impl Zset {
         }
     }
 
-    /// Whether nothing is left, so that the key must go.
     pub fn is_empty(&self) -> bool {
         match self {
             Zset::Packed(pack) => pack.is_empty(),
@@ -64,7 +62,7 @@ impl Zset {
         }
     }
 
-    /// What OBJECT ENCODING says.
+    /// Returns the name reported by OBJECT ENCODING.
     pub fn encoding(&self) -> &'static str {
         match self {
             Zset::Packed(_) => "listpack",
@@ -72,7 +70,7 @@ impl Zset {
         }
     }
 
-    /// The packed bytes in Redis's format, if it has them.
+    /// Returns the listpack bytes, if the set has that encoding.
     pub fn packed(&self) -> Option<&[u8]> {
         match self {
             Zset::Packed(pack) => Some(pack.as_bytes()),
@@ -80,7 +78,7 @@ impl Zset {
         }
     }
 
-    /// How the members are spread over the buckets of the table; none while they are packed.
+    /// Returns hash table statistics, or `None` for a listpack.
     pub fn spread(&self, counted: bool) -> Option<Spread> {
         match self {
             Zset::Packed(_) => None,
@@ -88,7 +86,7 @@ impl Zset {
         }
     }
 
-    /// Bytes on the heap; members are sampled (0 = all).
+    /// Returns heap usage in bytes, estimated from `samples` members (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
         match self {
             Zset::Packed(pack) => pack.memory(),
@@ -107,7 +105,6 @@ impl Zset {
         }
     }
 
-    /// The score of a member.
     pub fn score(&self, member: &[u8]) -> Option<f64> {
         match self {
             Zset::Packed(pack) => {
@@ -118,7 +115,7 @@ impl Zset {
         }
     }
 
-    /// Sets the score of a member, which is added if it is new; returns the score it had. `score` is not NaN.
+    /// Adds a member or updates its score, and returns the old score. `score` must not be NaN.
     pub fn set(
         &mut self,
         member: &[u8],
@@ -141,7 +138,7 @@ impl Zset {
         self.index(rng).set(member, score)
     }
 
-    /// Takes a member out; returns its score.
+    /// Removes a member and returns its score.
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         match self {
             Zset::Packed(pack) => remove_from(pack, member),
@@ -149,7 +146,7 @@ impl Zset {
         }
     }
 
-    /// Takes out the members of a range of ranks.
+    /// Removes the members in a range of ranks.
     pub fn remove_range(&mut self, range: Range<usize>) {
         match self {
             Zset::Packed(pack) => {
@@ -166,7 +163,7 @@ impl Zset {
         }
     }
 
-    /// How many members stand before this one; none if it is not there.
+    /// Returns a member's 0-based rank.
     pub fn rank(&self, member: &[u8]) -> Option<usize> {
         match self {
             Zset::Packed(pack) => {
@@ -182,7 +179,7 @@ impl Zset {
         }
     }
 
-    /// How many members stand before a place: `before` is true of a beginning of the order and false of the rest.
+    /// Counts the members that satisfy `before`, which must be true for exactly a prefix of the order.
     pub fn rank_where(&self, mut before: impl FnMut(f64, StrRef<'_>) -> bool) -> usize {
         match self {
             Zset::Packed(_) => self
@@ -198,12 +195,12 @@ impl Zset {
         }
     }
 
-    /// All members with their scores, in order.
+    /// Iterates over the members and scores in ascending order.
     pub fn iter(&self) -> Iter<'_> {
         self.iter_from(0)
     }
 
-    /// The members from rank `rank` on.
+    /// Iterates forwards from `rank`.
     pub fn iter_from(&self, rank: usize) -> Iter<'_> {
         match self {
             Zset::Packed(pack) => Iter(Walk::Packed {
@@ -215,7 +212,7 @@ impl Zset {
         }
     }
 
-    /// The members from rank `rank` back to the first.
+    /// Iterates backwards from `rank`.
     pub fn iter_back_from(&self, rank: usize) -> Iter<'_> {
         match self {
             Zset::Packed(pack) => Iter(Walk::Packed {
@@ -227,7 +224,7 @@ impl Zset {
         }
     }
 
-    /// Visits the members of one place and returns the cursor of the next, 0 at the end; see [`Table::scan`].
+    /// Visits the members at `cursor` and returns the next cursor, or 0 at the end; see [`Table::scan`].
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(StrRef<'_>, f64)) -> u64 {
         match self {
             Zset::Packed(_) => {
@@ -240,20 +237,18 @@ impl Zset {
         }
     }
 
-    /// The member at rank `rank`.
     pub fn get(&self, rank: usize) -> Option<(StrRef<'_>, f64)> {
         self.iter_from(rank).next()
     }
 
-    /// A set of so many members, the longest of this length, is about to be made: one that will not stay small is indexed at
-    /// once.
+    /// Converts up front if `members` members of up to `longest` bytes would exceed the listpack limits.
     pub fn expect(&mut self, members: usize, longest: usize, limits: &Thresholds, rng: &mut Rng) {
         if members > limits.zset_max_listpack_entries || longest > limits.zset_max_listpack_value {
             self.index(rng);
         }
     }
 
-    /// The indexed form, converted to if need be.
+    /// Converts to the indexed encoding if needed, and returns it.
     pub fn index(&mut self, rng: &mut Rng) -> &mut Indexed {
         if let Zset::Packed(pack) = self {
             let mut index = Indexed {
@@ -274,7 +269,7 @@ impl Zset {
         }
     }
 
-    /// A sorted set that small commands have made large (ZINTERSTORE) goes back to the listpack if it fits.
+    /// Converts back to a listpack if the set fits, as after ZINTERSTORE.
     pub fn pack_if_small(&mut self, limits: &Thresholds) {
         let Zset::Indexed(index) = self else { return };
         let fits = index.scores.len() <= limits.zset_max_listpack_entries
@@ -332,7 +327,7 @@ impl Indexed {
 }
 
 impl Clone for Indexed {
-    /// The handles of the copy are those of the copied pairs.
+    /// Rebuilds the tree to point to the cloned pairs.
     fn clone(&self) -> Self {
         let (scores, mut order) = (self.scores.clone(), Tree::default());
         for item in self.order.iter_from(0) {
@@ -360,14 +355,13 @@ impl Clone for Zset {
 }
 
 impl Item {
-    /// The member's bytes.
     #[expect(
         unsafe_code,
         reason = "the handle of a pair that lives as long as the item is in the tree"
     )]
     fn name<'a>(self) -> &'a [u8] {
-        // SAFETY: items exist only inside this module, and only while their pair is in the table (see the module's
-        // invariant); no slice made here outlives the loan of the sorted set, whose methods hand it on with that loan.
+        // SAFETY: items are private to this module and exist only while their pair is in the table (the module
+        // invariant). Callers tie the returned slice to a borrow of the sorted set.
         unsafe { self.member.key() }
     }
 
@@ -427,7 +421,7 @@ fn score_of(pair: &Pair) -> f64 {
     f64::from_le_bytes(pair.value().try_into().unwrap_or_default())
 }
 
-/// The score at a place of a listpack: an integer, or the shortest decimal that reads back the same.
+/// Reads a listpack score, stored as an integer or as the shortest decimal that round-trips.
 fn score_at(pack: &Listpack, at: At) -> f64 {
     match pack.get(at) {
         StrRef::Int(n) => n as f64,
@@ -477,7 +471,7 @@ fn print(score: f64) -> Vec<u8> {
             b"inf".to_vec()
         };
     }
-    // Both forms read back the same; this is where the first one is the shorter, nearly always.
+    // Both notations round-trip; plain notation is nearly always shorter in this range.
     let text = match (1e-5..1e17).contains(&score.abs()) {
         true => format!("{score}"),
         false => format!("{score:e}"),

@@ -1,11 +1,11 @@
-//! The directory: what is read at the start, where writes are appended, how a rewrite replaces what has grown.
+//! The AOF directory: opening, appending and rewriting.
 //!
 //! ```text
-//!   begin_rewrite   new increment -> manifest names it             (both durable before anything is appended to it)
-//!   ... a snapshot of that moment is written to a temporary file ...
-//!   finish_rewrite  base renamed -> manifest names it, old files are history -> removed -> manifest forgets them
+//!   begin_rewrite   create increment -> add it to the manifest     (both durable before the first append)
+//!   ... a point-in-time snapshot is written to a temporary file ...
+//!   finish_rewrite  rename base -> add it to the manifest, mark old files as history -> delete them -> unlist them
 //! ```
-//! A crash between any two steps leaves a manifest that names files which exist and hold everything.
+//! After a crash between any two steps, the manifest lists files that exist and contain all data.
 
 mod found;
 mod replace;
@@ -26,46 +26,46 @@ pub struct Log<D: Disk> {
     place: Place<D>,
     manifest: Manifest,
     file: Arc<D::File>,
-    /// Bytes of the increment that is being written.
+    /// Size of the current increment in bytes.
     length: u64,
-    /// Bytes of all files before it.
+    /// Total size of the base and all earlier increments in bytes.
     earlier: u64,
-    /// Whether the increment holds bytes that were not synced.
+    /// Whether the current increment needs an fsync.
     is_dirty: bool,
 }
 
-/// Syncs an increment; see [`Log::syncer`].
+/// A handle for fsyncing an increment; see [`Log::syncer`].
 #[derive(Debug)]
 pub struct Syncer<F> {
     file: Arc<F>,
     path: PathBuf,
 }
 
-/// A rewrite that has begun and whose snapshot is being written.
+/// An AOF rewrite in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rewrite {
-    /// Where the snapshot belongs until it is complete; its writer syncs it.
+    /// Temporary path of the snapshot. The snapshot writer must fsync it.
     pub temporary: PathBuf,
-    /// Sequence number of the increment that begins where the snapshot ends.
+    /// Sequence number of the first increment after the snapshot.
     first_increment: u64,
     form: BaseForm,
 }
 
-/// Where an increment begins in the replication stream.
+/// The position in the replication stream at which an increment starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Beginning {
-    /// The offset of its first byte.
+    /// Replication offset of the first byte.
     pub offset: u64,
-    /// The database that the stream has selected by then. Every server begins a file in database 0.
+    /// The database selected at that offset. Servers start loading each file in database 0.
     pub db: usize,
 }
 
-/// What a base consists of (`aof-use-rdb-preamble`).
+/// The format of the base file (`aof-use-rdb-preamble`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BaseForm {
     /// An RDB file.
     Rdb,
-    /// Requests that make the keys.
+    /// RESP requests that recreate the keys.
     Requests,
 }
 
@@ -78,7 +78,7 @@ impl BaseForm {
     }
 }
 
-/// Where the files are.
+/// The AOF directory and file name prefix.
 #[derive(Debug, Clone)]
 struct Place<D> {
     disk: D,
@@ -86,26 +86,26 @@ struct Place<D> {
     name: String,
 }
 
-/// The disk has no room for all that was to be appended.
+/// An append that stopped early, typically because the disk is full.
 #[derive(Debug)]
 pub struct Full {
     /// Bytes that were appended.
     pub appended: usize,
-    /// What the system says of the next one.
+    /// The error from the failed write.
     pub error: io::Error,
 }
 
-/// Bytes that are written together: where there is no room for them they are written in vain.
+/// Maximum bytes per write. Bounds the work wasted when the disk is full.
 const PIECE: usize = 1 << 20;
 
-/// Why the append-only file cannot be used.
+/// An error from an operation on the AOF directory.
 #[derive(Debug)]
 pub enum LogError {
-    /// The manifest is damaged.
+    /// The manifest is corrupt.
     Manifest(PathBuf, BadManifest),
-    /// A file that the manifest names is not there.
+    /// A file listed in the manifest does not exist.
     Missing(PathBuf),
-    /// The system failed.
+    /// An I/O error, with the name of the operation and the path.
     Io(&'static str, PathBuf, io::Error),
 }
 
@@ -131,15 +131,15 @@ impl std::error::Error for LogError {
 }
 
 impl LogError {
-    /// Whether a sync has failed: what the disk holds is not known any more, and the node must stop. After any other error
-    /// of the directory everything is as it was before.
+    /// Returns whether an fsync failed. The on-disk state is then unknown and the node must stop. Other directory
+    /// errors leave the AOF unchanged.
     pub fn is_final(&self) -> bool {
         matches!(self, LogError::Io("sync", ..))
     }
 }
 
 impl<F: DiskFile> Syncer<F> {
-    /// As [`Log::sync`].
+    /// Fsyncs the increment. Errors are fatal, as for [`Log::sync`].
     pub fn sync(self) -> Result<(), LogError> {
         self.file
             .sync()
@@ -152,12 +152,11 @@ impl<D: Disk> Place<D> {
         self.dir.join(file)
     }
 
-    /// The name of a base.
     fn base(&self, seq: u64, form: BaseForm) -> String {
         format!("{}.{seq}.base.{}", self.name, form.extension())
     }
 
-    /// The number of the base that is made next.
+    /// Returns the sequence number for the next base.
     fn next_base(&self, manifest: &Manifest, form: BaseForm) -> u64 {
         let first = manifest.next_seq(FileKind::Base);
         self.free_seq(first, 0, |seq| self.base(seq, form))
@@ -176,7 +175,7 @@ impl<D: Disk> Place<D> {
         Manifest::parse(&text).map_err(|bad| LogError::Manifest(path, bad))
     }
 
-    /// Replaces the manifest: the old one or the new one is there, whatever happens meanwhile.
+    /// Atomically replaces the manifest.
     fn write_manifest(&self, manifest: &Manifest) -> Result<(), LogError> {
         let dir = self.open_dir()?;
         let temporary = self.path(&format!("temp-{}.manifest", self.name));
@@ -192,7 +191,7 @@ impl<D: Disk> Place<D> {
         self.sync_names(&dir)
     }
 
-    /// Comes before what is to be made durable by [`Place::sync_names`].
+    /// Opens the directory. Call this before the changes that [`AofDir::sync_dir`] should make durable.
     fn open_dir(&self) -> Result<D::Dir, LogError> {
         let dir = self.disk.open_dir(&self.dir);
         dir.map_err(|error| LogError::Io("open", self.dir.clone(), error))
@@ -203,7 +202,7 @@ impl<D: Disk> Place<D> {
         synced.map_err(|error| LogError::Io("sync", self.dir.clone(), error))
     }
 
-    /// A new increment with nothing of the stream, which no manifest names yet.
+    /// Creates an increment that holds only its preamble. Does not add it to the manifest.
     fn create_increment(
         &self,
         manifest: &Manifest,
@@ -228,14 +227,14 @@ impl<D: Disk> Place<D> {
         let file = file.map_err(|error| LogError::Io("create", path.clone(), error))?;
         let written = file.write_all(&preamble);
         written.map_err(|error| LogError::Io("write", path.clone(), error))?;
-        // It is there after a crash, with nothing but its preamble.
+        // Make the preamble durable.
         file.sync()
             .map_err(|error| LogError::Io("sync", path, error))?;
         Ok((segment, file))
     }
 
-    /// The first number from `first` on under which nothing is lost: a file of which only the manifest is missing stays. One of
-    /// `unused` bytes was begun and never used.
+    /// Returns the first sequence number from `first` that overwrites no data, so files survive the loss of their
+    /// manifest. A file of at most `unused` bytes was never appended to and may be reused.
     fn free_seq(&self, first: u64, unused: u64, name: impl Fn(u64) -> String) -> u64 {
         let length = |seq| self.disk.length(&self.path(&name(seq))).unwrap_or(0);
         let free = (first..u64::MAX).find(|seq| length(*seq) <= unused);
@@ -253,7 +252,7 @@ impl<D: Disk> Place<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// The manifest in `dir`, if there is one; every file that it names exists. `name` is `appendfilename`.
+    /// Reads the manifest in `dir`, if any, and checks that its files exist. `name` is `appendfilename`.
     pub fn find(disk: &D, dir: &Path, name: &str) -> Result<Option<Manifest>, LogError> {
         let place = Place {
             disk: disk.clone(),
@@ -273,9 +272,10 @@ impl<D: Disk> Log<D> {
         Ok(Some(manifest))
     }
 
-    /// Opens the directory for writing at the end of the last increment, whose torn tail was cut; makes it where there is
-    /// none. `manifest` is what [`Log::find`] has found, `end` is where the replication stream stands after everything that
-    /// was read.
+    /// Opens the last increment for appending, creating the directory and the increment if needed. The caller must
+    /// already have truncated a torn tail.
+    ///
+    /// `manifest` is the result of [`Log::find`]; `end` is the replication stream position after loading.
     pub fn open(
         disk: &D,
         dir: &Path,
@@ -318,8 +318,8 @@ impl<D: Disk> Log<D> {
         Ok(log)
     }
 
-    /// Appends `bytes`, or as many of them as there is room for: `Ok(Err(..))` says how many, and the others may be tried again.
-    /// A node that starts when they have come no further cuts the request within which the file ends.
+    /// Appends `bytes`. If the disk fills up, `Ok(Err(..))` reports how many were written, and the caller may retry the
+    /// rest. If the node restarts before then, it truncates the partial request.
     ///
     /// # Errors
     /// The file is in an unknown state, and the node must stop.
@@ -338,8 +338,8 @@ impl<D: Disk> Log<D> {
         Ok(Ok(()))
     }
 
-    /// Makes everything appended so far durable. After an error the node must stop: the system may have dropped what it
-    /// could not write, and would report success the next time.
+    /// Fsyncs everything appended so far. After an error the node must stop: the kernel may have dropped the dirty
+    /// pages and would report success on a retry.
     pub fn sync(&mut self) -> Result<(), LogError> {
         if !self.is_dirty {
             return Ok(());
@@ -350,7 +350,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// What another thread needs to sync everything appended so far, while appending goes on.
+    /// Returns a handle with which another thread can fsync the increment while appends continue.
     pub fn syncer(&self) -> Syncer<D::File> {
         Syncer {
             file: self.file.clone(),
@@ -358,28 +358,26 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Bytes of all files that count.
+    /// Returns the total size of the base and the increments in bytes.
     pub fn size(&self) -> u64 {
         self.earlier + self.length
     }
 
-    /// With what the names of its files begin.
+    /// Returns the file name prefix (`appendfilename`).
     pub fn name(&self) -> &str {
         &self.place.name
     }
 
-    /// The files that count.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
-    /// Where a file of the manifest is.
     pub fn path_of(&self, segment: &Segment) -> PathBuf {
         self.place.path(&segment.file)
     }
 
-    /// A directory that begins there, where the caller takes a snapshot: nothing of what it held before counts any more, but
-    /// it stays until [`Log::finish_rewrite`].
+    /// Starts a new AOF at `start`, where the caller takes a snapshot. Existing files become obsolete but stay on disk
+    /// until [`Log::finish_rewrite`].
     pub fn begin_anew(
         disk: &D,
         dir: &Path,
@@ -438,8 +436,8 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Where a base of the directory `dir` is written before it is one; one at a time. `name` is `appendfilename`: processes in
-/// different containers can share a directory and a process ID.
+/// Returns the temporary path for a new base in `dir`; only one may be written at a time. It includes `name`
+/// (`appendfilename`) because processes in different containers can share a directory and a process ID.
 pub fn temporary_base(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!("temp-rewriteaof-bg-{}-{name}", std::process::id()))
 }

@@ -1,71 +1,68 @@
-//! The manifest: a line for each file, `file NAME seq N type b|h|i [startoffset N] [preamble N]`.
+//! The AOF manifest: one line per file, `file NAME seq N type b|h|i [startoffset N] [preamble N]`.
 //!
-//! Whose replication stream the increments are is said in comments, which Redis passes over: `# stream ID until OFFSET` of
-//! each id that was in force before, and `# stream ID` of the one that is.
+//! Replication IDs are stored in comments, which Redis ignores: `# stream ID until OFFSET` for each previous ID, and `#
+//! stream ID` for the current one.
 
 use std::fmt;
 
-/// Bytes of a file name, as file systems allow; escaped, it still fits into a line.
+/// Maximum file name length in bytes, as on common file systems. Such a name fits in a line even when escaped.
 const NAME_MAX: usize = 255;
 
 /// The role of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileKind {
-    /// `b`: all keys at one moment.
+    /// `b`: a point-in-time snapshot.
     Base,
-    /// `i`: what has changed since.
+    /// `i`: writes made after the base.
     Increment,
-    /// `h`: not needed any more, to be removed.
+    /// `h`: obsolete and awaiting deletion.
     History,
 }
 
-/// One file.
+/// A file listed in the manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Segment {
-    /// Its name inside the directory.
+    /// File name within the AOF directory.
     pub file: String,
-    /// Rises with every file of the same kind.
+    /// Sequence number, counted separately for bases and increments.
     pub seq: u64,
-    /// Its role.
     pub kind: FileKind,
-    /// Offset of the replication stream of its first byte, where known.
+    /// Replication offset of the first byte after the preamble, if known.
     pub start_offset: Option<u64>,
-    /// Bytes before that one, which are none of the stream.
+    /// Number of leading bytes that are not part of the replication stream.
     pub preamble: u64,
 }
 
-/// Which files make up the data set.
+/// The files that make up the AOF.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Manifest {
     /// The snapshot that the increments follow.
     pub base: Option<Segment>,
-    /// In the order in which they are read; the last one is being written.
+    /// Increments in load order; the last one receives appends.
     pub increments: Vec<Segment>,
-    /// To be removed.
+    /// Obsolete files awaiting deletion.
     pub history: Vec<Segment>,
-    /// The ids of the stream, oldest first; none if that is not known.
+    /// Replication IDs, oldest first; empty if unknown.
     pub terms: Vec<Term>,
 }
 
-/// An id of the replication stream.
+/// A replication ID and the offset up to which it applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Term {
-    /// The id, a word.
     pub id: String,
-    /// The offset at which another one followed.
+    /// The offset at which the next ID took over; `None` for the current ID.
     pub end: Option<u64>,
 }
 
-/// A manifest that cannot be used.
+/// A manifest parse error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BadManifest {
-    /// Number of the line, from 1.
+    /// 1-based line number.
     pub line: usize,
-    /// What is wrong with it.
     pub reason: &'static str,
 }
 
-/// Redis's bound on a line, bytes.
+/// Redis's maximum line length in bytes.
 const LINE_MAX: usize = 1024;
 
 impl fmt::Display for BadManifest {
@@ -77,7 +74,7 @@ impl fmt::Display for BadManifest {
 impl std::error::Error for BadManifest {}
 
 impl Manifest {
-    /// Reads a manifest. Words that are not known are passed over, as in Redis.
+    /// Parses a manifest. Ignores unknown fields, as Redis does.
     pub fn parse(text: &[u8]) -> Result<Manifest, BadManifest> {
         let mut manifest = Manifest::default();
         let at = |line: usize| move |reason| BadManifest { line, reason };
@@ -98,7 +95,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// The text of the manifest.
+    /// Serializes the manifest.
     pub fn print(&self) -> String {
         let all = self
             .base
@@ -109,7 +106,7 @@ impl Manifest {
         all.map(Segment::print).chain(terms).collect()
     }
 
-    /// The sequence number of the next base or increment.
+    /// Returns the sequence number for the next base or increment.
     pub fn next_seq(&self, kind: FileKind) -> u64 {
         let all = self
             .base
@@ -146,7 +143,7 @@ impl Manifest {
 }
 
 impl Term {
-    /// Other comments are none.
+    /// Parses a `# stream` comment. Returns `None` for any other comment.
     fn parse(line: &str) -> Option<Term> {
         let mut words = line.split(' ');
         if (words.next(), words.next()) != (Some("#"), Some("stream")) {
@@ -228,7 +225,7 @@ impl Segment {
     }
 }
 
-/// A file name as one word.
+/// Quotes and escapes a file name if necessary.
 fn quoted(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_graphic() && !matches!(c, '"' | '\'' | '\\');
     if name.chars().all(is_plain) {
@@ -242,7 +239,7 @@ fn quoted(name: &str) -> String {
     format!("\"{}\"", escaped.collect::<String>())
 }
 
-/// Words between blanks; those in double quotes may hold blanks and escapes. Redis escapes every byte beyond ASCII.
+/// Splits a line at whitespace. Double-quoted words may contain spaces and escapes; Redis escapes all non-ASCII bytes.
 fn split_words(line: &str) -> Option<Vec<String>> {
     let mut words = Vec::new();
     let mut chars = line.chars().peekable();
@@ -258,7 +255,7 @@ fn split_words(line: &str) -> Option<Vec<String>> {
     }
 }
 
-/// The word up to the closing quote; none if that is missing, or the escapes make no UTF-8.
+/// Reads up to the closing quote. Returns `None` if it is missing or the unescaped word is not UTF-8.
 fn unquoted(chars: &mut impl Iterator<Item = char>) -> Option<String> {
     let mut word = Vec::new();
     loop {

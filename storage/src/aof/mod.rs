@@ -1,16 +1,17 @@
-//! The append-only file in Redis's multi-part layout: a base (a snapshot), increments after it, a manifest that names them.
+//! The AOF in Redis's multi-part layout: a base (a snapshot), incremental files ("increments") and a manifest that
+//! lists them.
 //!
 //! ```text
 //!   appendonlydir/
-//!     appendonly.aof.manifest        manifest.rs   which files count, in which order
-//!     appendonly.aof.1.base.rdb                    all keys at the start of ...
-//!     appendonly.aof.1.incr.aof      log.rs        ... the first increment: requests in RESP
-//!     appendonly.aof.2.incr.aof      read.rs       requests back out of a file, torn tails found
+//!     appendonly.aof.manifest        manifest.rs   the live files, in load order
+//!     appendonly.aof.1.base.rdb                    snapshot taken at the start of the first increment
+//!     appendonly.aof.1.incr.aof      log.rs        appends requests in RESP
+//!     appendonly.aof.2.incr.aof      read.rs       parses requests and detects torn tails
 //! ```
 //!
-//! A redis-server (7.0 or newer) starts from our directory and we start from its. `startoffset` is a word of ours (and of
-//! Redis 8) in the manifest that Redis 7 passes over: the offset of the replication stream at which an increment begins. `preamble` is another one: where
-//! the stream has selected a database already, the increment says so first, in so many bytes that are none of the stream.
+//! The directory is interchangeable with that of Redis 7.0 or newer. The manifest has two fields that Redis 7 ignores.
+//! `startoffset` (also written by Redis 8) is the replication offset at which an increment starts. `preamble` is the
+//! length of a leading SELECT that restores the stream's current database but is not part of the stream.
 
 mod log;
 mod manifest;

@@ -1,45 +1,43 @@
-//! Requests out of an increment, and how far it is good.
+//! Reads requests from an incremental AOF file and detects torn tails.
 //!
-//! An increment is a sequence of requests in RESP. Only the end of the last one may be damaged: a node that was killed, or a
-//! machine that lost power, leaves half a request, half a transaction, or zeros up to the end. Everything else is corruption:
-//! whoever would cut a file asks [`holds_request`] first whether anything whole stands behind the break.
+//! An increment is a sequence of RESP requests. Only the end of the last increment may be damaged: a crash or power
+//! loss can leave a partial request, a partial transaction or trailing zeros. Anything else is corruption. Before
+//! truncating a file, use [`contains_request`] to check that no complete request follows the damage.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read};
 use std::ops::Range;
 
-/// A file that cannot be read to its end.
+/// An error from reading an AOF file.
 #[derive(Debug)]
 pub enum BadFile {
-    /// The system failed.
     Io(io::Error),
-    /// Bytes that no node has written.
+    /// The file is corrupt.
     Format {
-        /// Offset in the file of the request that is damaged.
+        /// File offset of the corrupt request.
         offset: u64,
-        /// What is wrong.
         reason: &'static str,
     },
 }
 
-/// How a file ends.
+/// The state of the end of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tail {
-    /// With a whole request, outside of any transaction.
+    /// The file ends after a complete request, outside any transaction.
     Whole,
-    /// After `good` bytes begins what was not written to its end.
+    /// The file ends with an incomplete write.
     Torn {
-        /// Bytes of whole requests and transactions.
+        /// Length of the prefix that holds complete requests and transactions.
         good: u64,
-        /// Where the request begins that is not whole, or the file ends within a transaction.
+        /// Offset of the incomplete request, or of EOF if the file ends between the requests of a transaction.
         at: u64,
     },
 }
 
-/// Bounds of a request: nothing larger could have been written.
+/// Request size limits; the server never writes anything larger.
 const ARGUMENTS_MAX: u64 = 1 << 31;
 const BULK_MAX: u64 = 1 << 32;
-/// Longest header or annotation, bytes.
+/// Maximum length of a header or annotation in bytes.
 const LINE_MAX: u64 = 128;
 /// Bytes read at a time.
 const READ_BUFFER: usize = 1 << 18;
@@ -64,7 +62,7 @@ impl std::error::Error for BadFile {
     }
 }
 
-/// What stops the reading of one request.
+/// The reason why a request could not be read.
 enum Stop {
     End,
     Torn,
@@ -78,34 +76,34 @@ impl From<io::Error> for Stop {
     }
 }
 
-/// The requests of an increment, one after the other; those of a transaction together, and only if it is whole.
+/// Reads an increment sequentially. A transaction is returned as one unit, and only if it is complete.
 #[derive(Debug)]
 pub struct Requests<R> {
     source: Source<R>,
     unit: Unit,
 }
 
-/// Requests that are carried out together.
+/// A single request, or all requests of a transaction.
 #[derive(Debug, Default)]
 pub struct Unit {
-    /// Offset in the file of the first one.
+    /// File offset of the first request.
     pub offset: u64,
     bytes: Vec<u8>,
-    /// Where the words stand in the bytes.
+    /// The range in `bytes` of each argument.
     words: Vec<Range<usize>>,
-    /// Which words make a request.
+    /// The range in `args` of each request.
     requests: Vec<Range<usize>>,
 }
 
 impl Unit {
-    /// The requests, each as the places of its words in [`Unit::bytes`].
+    /// Iterates over the requests, yielding the ranges of their arguments in [`Unit::bytes`].
     pub fn requests(&self) -> impl Iterator<Item = &[Range<usize>]> {
         self.requests
             .iter()
             .map(|request| &self.words[request.clone()])
     }
 
-    /// The words of all requests.
+    /// Returns the concatenated arguments of all requests.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -116,7 +114,7 @@ impl Unit {
         self.requests.clear();
     }
 
-    /// Whether the last request is this one word.
+    /// Returns whether the last request consists of `word` alone, ignoring case.
     fn ends_with(&self, word: &[u8]) -> bool {
         let last = self.requests.last().map(|last| &self.words[last.clone()]);
         matches!(last, Some([only]) if self.bytes[only.clone()].eq_ignore_ascii_case(word))
@@ -124,7 +122,7 @@ impl Unit {
 }
 
 impl<R: Read> Requests<R> {
-    /// The requests of `file`. `start` = bytes of the file before the first one (an RDB preamble).
+    /// Creates a reader. `start` is the number of bytes already consumed from `file` (an RDB preamble).
     pub fn new(file: R, start: u64) -> Self {
         Requests {
             source: Source {
@@ -135,7 +133,7 @@ impl<R: Read> Requests<R> {
         }
     }
 
-    /// The next request or transaction; at the end, how the file ends.
+    /// Returns the next request or transaction, or the [`Tail`] at the end of the file.
     pub fn next_unit(&mut self) -> Result<Result<&Unit, Tail>, BadFile> {
         let (mut is_open, good) = (false, self.source.at);
         self.unit.clear();
@@ -162,16 +160,16 @@ impl<R: Read> Requests<R> {
         }
     }
 
-    /// Bytes of the file that have been read.
+    /// Returns the current file offset.
     pub fn position(&self) -> u64 {
         self.source.at
     }
 }
 
-/// Arguments after which a request is taken for one, though more are to come.
+/// Number of well-formed arguments after which the rest of a request is assumed to be valid.
 const ENOUGH: usize = 16;
 
-/// Whether a whole request stands anywhere in `bytes` but at their beginning. Half a request, and zeros, hold none.
+/// Returns whether a complete request starts anywhere in `bytes` after the first byte.
 pub fn holds_request(bytes: &[u8]) -> bool {
     let starts = bytes.iter().enumerate().skip(1);
     let mut starts = starts.filter(|(_, byte)| **byte == b'*');
@@ -207,16 +205,17 @@ struct Source<R> {
 }
 
 impl<R: Read> Source<R> {
-    /// Adds the next request to `unit`; false = it was an annotation (`#...`).
+    /// Appends the next request to `unit`. Returns `false` if it read an annotation (`#...`) instead.
     fn request(&mut self, unit: &mut Unit) -> Result<bool, Stop> {
         match self.first_byte()? {
             None => return Err(Stop::End),
-            // Zeros within an annotation are a hole too, which may reach into the next one and look like one long line.
+            // Zeros in an annotation are also a hole. It may extend into the next annotation and look like one long
+            // line.
             Some(b'#') => match self.line()?.contains(&0) {
                 true => return Err(Stop::Torn),
                 false => return Ok(false),
             },
-            // The file had grown, but the bytes did not reach the disk.
+            // The file was extended, but the data never reached the disk.
             Some(0) => return Err(Stop::Torn),
             Some(_) => {}
         }
@@ -256,7 +255,7 @@ impl<R: Read> Source<R> {
             .ok_or(Stop::Bad("a length that is no number in its range"))
     }
 
-    /// A line without its end.
+    /// Reads a line and strips the CRLF.
     fn line(&mut self) -> Result<Vec<u8>, Stop> {
         let mut line = Vec::new();
         let read = (&mut self.file)
@@ -272,7 +271,7 @@ impl<R: Read> Source<R> {
         }
     }
 
-    /// Memory grows with the bytes that come, not with the length that was announced.
+    /// Reads a bulk string. Allocates as data arrives rather than trusting `length`.
     fn bulk(&mut self, length: u64, into: &mut Vec<u8>) -> Result<(), Stop> {
         let read = (&mut self.file).take(length).read_to_end(into)?;
         self.at += read as u64;
@@ -368,7 +367,7 @@ mod tests {
             bytes.truncate(cut);
             bytes.resize(600, 0);
             let (_, tail) = read(&bytes);
-            // A hole inside an argument is noticed behind it.
+            // A hole inside an argument is detected at the trailing CRLF.
             let good = SET.len() as u64;
             assert_eq!(tail, Ok(Tail::Torn { good, at: good }), "cut at {cut}");
             assert!(!holds_request(&bytes[SET.len()..]), "cut at {cut}");

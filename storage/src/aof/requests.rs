@@ -1,4 +1,4 @@
-//! Keys as the requests that make them: the base of an append-only file without RDB (`aof-use-rdb-preamble no`).
+//! Encodes keys as the requests that recreate them, for an AOF base with `aof-use-rdb-preamble no`.
 
 use std::fmt::Display;
 use std::io::Write;
@@ -6,37 +6,37 @@ use std::io::Write;
 use crate::db::{Form, Position};
 use crate::{Stored, StrRef, ValueRef};
 
-/// See the module. The parts of a long value are requests of their own; one element is never divided.
+/// Encodes keys as RESP requests. A large collection is split into several requests; an element is never split.
 #[derive(Debug, Default)]
 pub struct RequestEncoder {
-    /// The words of the next requests, ends of them in `ends`.
+    /// Concatenated arguments of the pending requests; `ends` holds their end offsets.
     bytes: Vec<u8>,
     ends: Vec<usize>,
     begun: Vec<Begun>,
 }
 
-/// Where a request begins.
+/// The start of a pending request.
 #[derive(Debug, Clone, Copy)]
 struct Begun {
-    /// Its first word.
+    /// Index of the first argument in `ends`.
     word: usize,
-    /// Words that add nothing: its name and the key.
+    /// Number of leading arguments that carry no data: the command name and the key.
     idle: usize,
 }
 
-/// Elements of a request, as in Redis.
+/// Elements per request, as in Redis.
 pub(crate) const ELEMENTS: usize = 64;
-/// What a string costs beside its bytes.
+/// Work budget charged per string, in addition to its length.
 const PER_STRING: usize = 16;
 
-/// The words of requests that make a key or add to it.
+/// Builds the requests that create or extend one key.
 pub(crate) struct Words<'a> {
     key: &'a [u8],
     to: &'a mut RequestEncoder,
 }
 
 impl Words<'_> {
-    /// Another request, of this name (and subcommand), for the key. It is left out if nothing follows.
+    /// Starts a request with this command (and subcommand) and the key. It is dropped if no argument follows.
     pub(crate) fn begin(&mut self, name: &[&[u8]]) {
         self.to.begun.push(Begun {
             word: self.to.ends.len(),
@@ -46,7 +46,7 @@ impl Words<'_> {
         self.add(StrRef::Bytes(self.key));
     }
 
-    /// Another word.
+    /// Appends an argument.
     pub(crate) fn add(&mut self, text: StrRef<'_>) {
         let bytes = &mut self.to.bytes;
         match text {
@@ -56,19 +56,20 @@ impl Words<'_> {
         self.to.ends.push(bytes.len());
     }
 
-    /// Another word, printed.
+    /// Appends an argument formatted with `Display`.
     pub(crate) fn print(&mut self, word: impl Display) {
         // Writing to memory cannot fail.
         let _ = write!(self.to.bytes, "{word}");
         self.to.ends.push(self.to.bytes.len());
     }
 
-    /// Requests that were begun.
+    /// Returns the number of pending requests.
     pub(crate) fn requests(&self) -> usize {
         self.to.begun.len()
     }
 
-    /// Adds what some buckets of a table hold; `bucket` returns the cursor of the next. True if there is none.
+    /// Scans table buckets until the request is full; `bucket` returns the next cursor. Returns `true` when the scan is
+    /// complete.
     pub(crate) fn buckets(
         &mut self,
         at: &mut Position,
@@ -108,14 +109,14 @@ impl Words<'_> {
 }
 
 impl RequestEncoder {
-    /// The keys that follow are in database `db`.
+    /// Writes a SELECT for database `db`.
     pub fn select(db: usize, out: &mut Vec<u8>) {
         header(out, b'*', 2);
         bulk(out, b"SELECT");
         bulk(out, itoa::Buffer::new().format(db).as_bytes());
     }
 
-    /// Goes on with a collection, request by request; true at its end.
+    /// Continues encoding a collection until the budget runs out. Returns `true` when done.
     fn collection(
         &mut self,
         entry: Stored<'_>,
@@ -136,7 +137,7 @@ impl RequestEncoder {
         }
     }
 
-    /// `SET key value`; a long value in parts.
+    /// Encodes `SET key value`, over several calls if the value is large. Returns `true` when done.
     fn string(
         &mut self,
         key: &[u8],

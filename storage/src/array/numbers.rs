@@ -1,11 +1,11 @@
-//! Texts that Redis keeps as doubles: those that it prints the same again.
+//! Formats array elements that Redis stores as doubles, which it does only when they print back to the same text.
 
-/// The text that Redis has kept as this number.
+/// Returns the string that Redis stored as this double.
 pub(crate) fn text_of(number: f64) -> String {
     if !number.is_finite() {
         return number.to_string().to_lowercase();
     }
-    // Whole numbers of 64 bits are printed to the last digit, others with as few as tell them apart.
+    // Integers that fit in 64 bits print exactly; other values use the shortest form that round-trips.
     if number.fract() == 0.0 && number.abs() < 9_223_372_036_854_775_808.0 {
         return format!("{number:.1}");
     }

@@ -1,17 +1,17 @@
-//! The slices of an array: most arrays have one, which then stands in the array itself.
+//! The slices of an array. Most arrays have a single slice, which is stored inline.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::Member;
 
-/// Longest text that needs no block of its own, bytes.
+/// Maximum length in bytes of an element stored inline.
 const SHORT: usize = 12;
 
-/// Slices by number. None is empty.
+/// Non-empty slices, keyed by slice number.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Slices {
-    /// The only one; or else all are in `many`.
+    /// The only slice. Unused once `many` exists.
     one: Option<(u64, Slice)>,
     #[expect(
         clippy::box_collection,
@@ -20,11 +20,11 @@ pub(super) struct Slices {
     many: Option<Box<BTreeMap<u64, Slice>>>,
 }
 
-/// Elements, by their place in the slice.
+/// Elements sorted by offset.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Slice(Vec<Element>);
 
-/// A text and its place in the slice, in 16 bytes.
+/// A string and its offset in the slice, in 16 bytes.
 #[derive(Debug, Clone)]
 pub(super) enum Element {
     Short {
@@ -55,7 +55,7 @@ impl Slices {
         }
     }
 
-    /// The caller must add to it.
+    /// Returns the slice, creating it if needed. The caller must not leave it empty.
     pub(super) fn get_or_create(&mut self, number: u64) -> &mut Slice {
         if self.one.as_ref().is_some_and(|(only, _)| *only != number) {
             let many = self.many.get_or_insert_default();
@@ -67,7 +67,7 @@ impl Slices {
         }
     }
 
-    /// The first number of a range that a slice has.
+    /// Returns the lowest slice number in use within `numbers`.
     pub(super) fn next(&self, numbers: RangeInclusive<u64>) -> Option<u64> {
         self.range(numbers).next().map(|(number, _)| number)
     }
@@ -76,7 +76,7 @@ impl Slices {
         self.range(0..=u64::MAX).next_back()
     }
 
-    /// Those with numbers of a range, in order.
+    /// Iterates over the slices within `numbers`, in order.
     pub(super) fn range(
         &self,
         numbers: RangeInclusive<u64>,
@@ -86,14 +86,14 @@ impl Slices {
             let numbers = numbers.clone();
             move |(number, _)| numbers.contains(*number)
         });
-        // A map has no range that ends before it begins.
+        // `BTreeMap::range` panics on an inverted range.
         let is_range = !numbers.is_empty();
         let many = self.many.iter().filter(move |_| is_range);
         let many = many.flat_map(move |many| many.range(numbers.clone()));
         one.chain(many).map(|(number, slice)| (*number, slice))
     }
 
-    /// Takes elements out of a slice; says how many.
+    /// Removes elements from a slice and returns their count.
     pub(super) fn remove(&mut self, number: u64, offsets: RangeInclusive<u16>) -> usize {
         let slice = match &mut self.many {
             Some(many) => many.get_mut(&number),
@@ -133,7 +133,7 @@ impl Slice {
         Some(self.0[index].text())
     }
 
-    /// Says whether the place was empty.
+    /// Sets an element. Returns whether it is new.
     pub(super) fn set(&mut self, offset: u16, text: &[u8]) -> bool {
         let (found, element) = (self.find(offset), Element::new(offset, text));
         match found {
@@ -143,7 +143,6 @@ impl Slice {
         found.is_err()
     }
 
-    /// The elements at places of a range.
     pub(super) fn range(&self, offsets: RangeInclusive<u16>) -> &[Element] {
         let start = self.find(*offsets.start()).unwrap_or_else(|index| index);
         let end = match self.find(*offsets.end()) {
@@ -153,7 +152,7 @@ impl Slice {
         self.0.get(start..end).unwrap_or_default()
     }
 
-    /// Bytes on the heap.
+    /// Returns heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
         let texts = self.0.iter().map(|element| match element {
             Element::Short { .. } => 0,
@@ -162,7 +161,7 @@ impl Slice {
         self.0.capacity() * size_of::<Element>() + texts.sum::<usize>()
     }
 
-    /// The index of the element at a place, or where it would stand.
+    /// Returns the position of the element at `offset`, or its insertion point.
     fn find(&self, offset: u16) -> Result<usize, usize> {
         let (Some(first), Some(last)) = (self.0.first(), self.0.last()) else {
             return Err(0);
@@ -170,7 +169,7 @@ impl Slice {
         if last.place() < offset {
             return Err(self.0.len());
         }
-        // Where no place before it is empty, the distance tells the index.
+        // Fast path: without gaps, the position is the distance from the first element.
         let index = usize::from(offset.saturating_sub(first.place()));
         match self.0.get(index) {
             Some(element) if element.place() == offset => Ok(index),
@@ -201,7 +200,6 @@ impl Element {
         }
     }
 
-    /// Its place in the slice.
     pub(super) fn offset(&self) -> u64 {
         u64::from(self.place())
     }

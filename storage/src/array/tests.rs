@@ -9,7 +9,7 @@ fn texts(array: &Array, range: RangeInclusive<u64>) -> Vec<String> {
     texts.collect()
 }
 
-/// Places around the ends of slices, and far from each other.
+/// Returns a random index near one of a few widely spaced slice boundaries.
 fn place(rng: &mut Rng) -> u64 {
     let start = [0, SLICE, 1 << 40, LAST - 2 * SLICE][rng.below(4)];
     let far = [3, 20, SLICE as usize + 20][rng.below(3)];
@@ -91,7 +91,7 @@ fn a_ring_keeps_what_was_written_last() {
     let newest = |ring: &Array, most| ring.newest(most).flatten().flatten().copied().collect();
     let found: Vec<u8> = newest(&ring, 9);
     assert_eq!(found, b"gfedc");
-    // A smaller ring forgets the oldest, a larger one begins anew with all.
+    // Shrinking drops the oldest elements; growing keeps all and moves them to the front.
     assert_eq!(push(&mut ring, 3, b'h'), 0);
     assert_eq!(texts(&ring, 0..=9), ["0 h", "1 f", "2 g"]);
     assert_eq!(push(&mut ring, 4, b'i'), 3);

@@ -1,34 +1,34 @@
-//! The bits of several strings become those of one.
+//! Bitwise operations over several strings (BITOP).
 
 use std::borrow::Cow;
 
 use multiversion::multiversion;
 
-/// Which bits are 1. Strings that are shorter than others end in zeros.
+/// A BITOP operation. Shorter strings are padded with zeros.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// Those of all strings.
+    /// Bits set in all strings.
     And,
-    /// Those of any string.
+    /// Bits set in any string.
     Or,
-    /// Those of an odd number of strings.
+    /// Bits set in an odd number of strings.
     Xor,
-    /// Those that the first string lacks.
+    /// Bits not set in the first string.
     Not,
-    /// Those of the first string alone.
+    /// Bits set only in the first string.
     Diff,
-    /// Those of any other string, but not of the first.
+    /// Bits set in any other string but not in the first.
     Diff1,
-    /// Those of the first string and any other.
+    /// Bits set in the first string and at least one other.
     AndOr,
-    /// Those of exactly one string.
+    /// Bits set in exactly one string.
     One,
 }
 
-/// Bytes of the result that are made at a time: they stay in the cache while one string after the other is read.
+/// Result bytes computed at a time, so that they stay in cache while each source is read.
 const BLOCK: usize = 64 << 10;
 
-/// The result is as long as the longest string.
+/// Applies `operation` to `sources`. The result is as long as the longest source.
 #[multiversion(targets("x86_64+avx2"))]
 pub fn combine(operation: Operation, sources: &[Cow<'_, [u8]>]) -> Vec<u8> {
     let Some((first, others)) = sources.split_first() else {
@@ -51,7 +51,7 @@ pub fn combine(operation: Operation, sources: &[Cow<'_, [u8]>]) -> Vec<u8> {
     result
 }
 
-/// Appends what an operation makes of the first string and each other, one after the other. The first two are not copied before.
+/// Folds the strings with `operation` and appends the result. Combines the first two without an initial copy.
 #[inline(always)]
 fn fold<'a>(
     result: &mut Vec<u8>,
@@ -77,7 +77,7 @@ fn fold<'a>(
     }
 }
 
-/// Appends the result of a block of `len` bytes, of which the strings may have fewer.
+/// Appends the result for one block of `len` bytes. The sources may be shorter.
 #[inline(always)]
 fn append<'a>(
     result: &mut Vec<u8>,
@@ -124,7 +124,7 @@ fn append<'a>(
     result.resize(start + len, 0);
 }
 
-/// Bytes, for the compiler to take as many at once as there is room for.
+/// Applies `operation` bytewise, in a form that the compiler can vectorise.
 #[inline(always)]
 fn each(block: &mut [u8], other: &[u8], operation: impl Fn(u8, u8) -> u8) {
     for (a, b) in block.iter_mut().zip(other) {

@@ -1,10 +1,10 @@
-//! Arrays, as Redis 8.8 and later store them:
+//! Array serialization, compatible with Redis 8.8 and later:
 //!
 //! ```text
-//! count, 1, the place that was last given   | count, 0            elements that come without a place go on from there
-//! place, tag, text ...                                            0 and 3 text, 1 i64, 2 f64
+//! count, 1, last insert index   | count, 0        the insert cursor, if set
+//! index, tag, value ...                           tags: 0 and 3 string, 1 i64, 2 f64
 //! ```
-//! We write texts alone; Redis finds the numbers among them by itself.
+//! We write only strings; Redis detects numbers when it loads them.
 
 use std::borrow::Cow;
 
@@ -23,7 +23,7 @@ use crate::{Array, StrRef, Value};
 
 const NUMBER: u8 = 28;
 
-/// What an element is.
+/// Element tags.
 const TEXT: u64 = 0;
 const INTEGER: u64 = 1;
 const DOUBLE: u64 = 2;
@@ -64,7 +64,7 @@ impl Collection for Array {
     }
 
     fn write(&self, part_writer: &mut PartWriter<'_>) -> bool {
-        // Three steps: the head once, and for each element its place and its text.
+        // `skip` is the state: 0 before the header, 1 before an element's index, 2 before its value.
         if part_writer.at.skip == 0 {
             let next = self.next().unwrap_or(LAST + 1);
             part_writer.length(u64::from(next > 0));

@@ -1,5 +1,5 @@
-//! Hashes: a listpack of fields and values in turn (before version 10 a ziplist, of old a zipmap), or one by one. Where fields have
-//! times, see `rdb/expiring.rs`.
+//! Hash serialization: a listpack of alternating fields and values (a ziplist before RDB 10, originally a zipmap), or a
+//! plain sequence of pairs. See `rdb/field_ttl.rs` for fields with TTLs.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -18,7 +18,7 @@ use crate::{Hash, Listpack, Rng, Spread, StrRef, Thresholds, Value};
 
 const ONE_BY_ONE: u8 = 4;
 const IN_LISTPACK: u8 = 16;
-/// One by one behind their times, which count from the least of them.
+/// Plain pairs, each preceded by its expiry relative to the earliest one.
 const WITH_TIMES: u8 = 24;
 const IN_LISTPACK_WITH_TIMES: u8 = 25;
 
@@ -51,7 +51,7 @@ impl Collection for Hash {
             (_, 9) => Decoder::hash_in_zipmap,
             (_, 13) => Decoder::hash_in_ziplist,
             (_, IN_LISTPACK) => Decoder::hash_in_listpack,
-            // Release candidates of Redis 7.4 wrote 22 and 23, itself and its successors 24 and 25.
+            // Redis 7.4 release candidates wrote types 22 and 23; 7.4 and later write 24 and 25.
             (Family::Redis, 22) => Decoder::hash_with_times_first,
             (Family::Redis, 23) if version.number < rdb::VERSION_WITH_PATH_HASHES => {
                 Decoder::hash_listpack_with_times
@@ -88,7 +88,7 @@ impl Collection for Hash {
     }
 
     fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
-        // Older servers know nothing of times: without any a hash is written as if it never had one.
+        // A hash with no remaining field TTLs uses the plain encoding, so that older servers can load it.
         self.listpack().ok_or(self.len())
     }
 
@@ -119,12 +119,12 @@ impl Collection for Hash {
     }
 }
 
-/// A time as it is written behind the least one; 0 = none.
+/// Encodes an expiry relative to `min_expiry`; 0 means no TTL.
 pub(super) fn from_least(time: Option<i64>, least: i64) -> Time {
     Time::Before(time.map_or(0, |time| time.abs_diff(least) + 1))
 }
 
-/// The times of the fields from one cursor to another: `name KEY time word 1 field` for each.
+/// Adds `name KEY expiry keyword 1 field` for each field with a TTL in the scan cursor range.
 pub(super) fn request_times(
     hash: &Hash,
     words: &mut Words<'_>,
@@ -149,25 +149,25 @@ pub(super) fn request_times(
 }
 
 impl<I: Input> Decoder<I> {
-    /// Fields and values in turn.
+    /// Reads a listpack of alternating fields and values.
     pub(crate) fn hash_in_listpack(&mut self) -> Result<Value, Flaw> {
         let pack = self.listpack()?;
         self.hash_of(pack)
     }
 
-    /// The same before version 10.
+    /// Reads a ziplist hash (before RDB 10).
     pub(crate) fn hash_in_ziplist(&mut self) -> Result<Value, Flaw> {
         let pack = self.ziplist()?;
         self.hash_of(pack)
     }
 
-    /// The same before version 4.
+    /// Reads a zipmap hash (before RDB 4).
     pub(crate) fn hash_in_zipmap(&mut self) -> Result<Value, Flaw> {
         let pack = zipmap::to_listpack(self.text()?);
         self.hash_of(pack.ok_or(Flaw::Damaged("a zipmap that is damaged"))?)
     }
 
-    /// A hash of fields and values in turn.
+    /// Builds a hash from alternating fields and values.
     pub(crate) fn hash_of(&mut self, pack: Listpack) -> Result<Value, Flaw> {
         if pack.is_empty() {
             return Err(Flaw::Empty);
@@ -176,18 +176,18 @@ impl<I: Input> Decoder<I> {
         hash.map(Value::Hash).ok_or(TWICE)
     }
 
-    /// A hash of fields, values and times in turn.
+    /// Builds a hash from (field, value, expiry) triples.
     pub(crate) fn hash_of_triples(&mut self, pack: Listpack) -> Result<Value, Flaw> {
         let hash = Hash::from_triples(pack, &self.limits, &mut self.rng);
         hash.map(Value::Hash).ok_or(TWICE)
     }
 
-    /// Fields and values one by one.
+    /// Reads a hash stored as plain pairs.
     pub(crate) fn hash_of_pairs(&mut self) -> Result<Value, Flaw> {
         self.pairs().map(Value::Hash)
     }
 
-    /// Their number, fields and values.
+    /// Reads a count followed by that many field-value pairs.
     pub(crate) fn pairs(&mut self) -> Result<Hash, Flaw> {
         let count = self.count()?;
         let mut pairs = Pairs::new(self, count);
@@ -207,7 +207,7 @@ impl<I: Input> Decoder<I> {
     }
 }
 
-/// A hash whose pairs come one by one.
+/// Builds a hash one pair at a time.
 pub(crate) struct Pairs {
     hash: Hash,
     limits: Thresholds,
@@ -215,7 +215,7 @@ pub(crate) struct Pairs {
 }
 
 impl Pairs {
-    /// So many are said to come.
+    /// Creates a builder; `count` is a size hint.
     pub(crate) fn new<I: Input>(decoder: &mut Decoder<I>, count: u64) -> Self {
         let (limits, mut rng) = (decoder.limits, Rng::new(decoder.rng.bits()));
         let count = usize::try_from(count).unwrap_or(usize::MAX);
@@ -224,18 +224,17 @@ impl Pairs {
         Pairs { hash, limits, rng }
     }
 
-    /// Another one.
+    /// Adds a pair. Fails on a duplicate field.
     pub(crate) fn add(&mut self, field: &[u8], value: &[u8]) -> Result<(), Flaw> {
         let is_new = self.hash.set(field, value, &self.limits, &mut self.rng);
         is_new.then_some(()).ok_or(TWICE)
     }
 
-    /// When the time of a field is up that has come.
+    /// Sets the expiry of a field that was already added.
     pub(crate) fn set_time(&mut self, field: &[u8], time: Option<i64>) {
         self.hash.set_time(field, time);
     }
 
-    /// All have come.
     pub(crate) fn finish(self) -> Value {
         Value::Hash(self.hash)
     }

@@ -1,4 +1,5 @@
-//! Lists: nodes that are listpacks, or elements too long for one (from version 10 on); before that ziplists and plain elements.
+//! List serialization. Since RDB 10, quicklist nodes are listpacks or single large elements; older versions use
+//! ziplists or plain elements.
 
 use std::borrow::Cow;
 
@@ -16,12 +17,12 @@ use crate::{List, Listpack, StrRef, Value};
 
 const IN_NODES: u8 = 18;
 
-/// The kinds of nodes: one element as it is, ...
+/// Node kind: a single raw element.
 const PLAIN: u64 = 1;
-/// ... or a listpack.
+/// Node kind: a listpack.
 const PACKED: u64 = 2;
 
-/// Longer elements that are alone in their node are written without a listpack, as Redis does from 7.2 on.
+/// A node whose only element is longer than this is written as a plain node, as in Redis 7.2 and later.
 const PLAIN_ABOVE: usize = 8192;
 
 impl Collection for List {
@@ -95,7 +96,7 @@ impl Collection for List {
 }
 
 impl<I: Input> Decoder<I> {
-    /// Elements one by one.
+    /// Reads a plain sequence of elements.
     pub(crate) fn list_of_elements(&mut self) -> Result<Value, Flaw> {
         let (mut list, limits) = (List::default(), self.limits);
         for _ in 0..self.count()? {
@@ -104,18 +105,18 @@ impl<I: Input> Decoder<I> {
         Ok(Value::List(list))
     }
 
-    /// One ziplist.
+    /// Reads a single ziplist.
     pub(crate) fn list_in_ziplist(&mut self) -> Result<Value, Flaw> {
         self.list_of_nodes(1, Self::ziplist)
     }
 
-    /// Ziplists.
+    /// Reads a quicklist of ziplists.
     pub(crate) fn list_in_ziplists(&mut self) -> Result<Value, Flaw> {
         let count = self.count()?;
         self.list_of_nodes(count, Self::ziplist)
     }
 
-    /// Nodes of both kinds.
+    /// Reads a quicklist of plain and listpack nodes.
     pub(crate) fn list_in_nodes(&mut self) -> Result<Value, Flaw> {
         let count = self.count()?;
         self.list_of_nodes(count, Self::list_node)
@@ -146,7 +147,7 @@ impl<I: Input> Decoder<I> {
     }
 }
 
-/// The element of a node that holds nothing else and is long.
+/// Returns the node's only element if it should be written as a plain node.
 fn alone(pack: &Listpack) -> Option<&[u8]> {
     let (StrRef::Bytes(element), 1) = (pack.get(pack.first()?), pack.len()) else {
         return None;

@@ -1,4 +1,5 @@
-//! Path hashes, as Valkey 9.2 and later store them: each path, the number of its fields, and these with their values.
+//! Path hash serialization, compatible with Valkey 9.2 and later: each path, its field count, then its fields and
+//! values.
 
 use std::borrow::Cow;
 use std::ops::Bound::Included;
@@ -77,7 +78,7 @@ impl Collection for PathHash {
         let Some((path, fields)) = self.iter_from(Included(&at.path)).next() else {
             return true;
         };
-        // The number of fields stands before them.
+        // The field count precedes the fields, so count them first.
         let (mut end, mut count) = (at.unit, 0);
         loop {
             end = fields.scan(end, &mut |_, _| count += 1);
@@ -106,7 +107,7 @@ impl Collection for PathHash {
             at.path = path.to_vec();
             return false;
         }
-        // What comes next after a path in the order of bytes.
+        // The lexicographic successor of `path`.
         at.path = [path, b"\0"].concat();
         self.iter_from(Included(&at.path)).next().is_none()
     }

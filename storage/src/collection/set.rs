@@ -1,5 +1,5 @@
-//! Sets: an intset, a listpack (from version 11 on, so that we only read it), or the members one by one. Where members have times,
-//! see `rdb/expiring.rs`.
+//! Set serialization: an intset, plain members, or a listpack (RDB 11 and later, so it is read but never written). See
+//! `rdb/field_ttl.rs` for members with TTLs.
 
 use std::borrow::Cow;
 
@@ -17,7 +17,7 @@ use crate::{Intset, Listpack, Set, Spread, Value};
 
 const ONE_BY_ONE: u8 = 2;
 const IN_INTSET: u8 = 11;
-/// One by one behind their times, which count from the least of them.
+/// Plain members, each preceded by its expiry relative to the earliest one.
 const WITH_TIMES: u8 = 35;
 
 impl Collection for Set {
@@ -105,7 +105,6 @@ impl Collection for Set {
 }
 
 impl<I: Input> Decoder<I> {
-    /// Integers.
     pub(crate) fn set_in_intset(&mut self) -> Result<Value, Flaw> {
         let ints = Intset::from_bytes(self.text()?);
         let ints = ints.ok_or(Flaw::Damaged("an intset that is damaged"))?;
@@ -118,13 +117,12 @@ impl<I: Input> Decoder<I> {
         }
     }
 
-    /// Members.
     pub(crate) fn set_in_listpack(&mut self) -> Result<Value, Flaw> {
         let pack = self.listpack()?;
         self.set_of(pack)
     }
 
-    /// A set of these members.
+    /// Builds a set from a listpack of members.
     pub(crate) fn set_of(&mut self, pack: Listpack) -> Result<Value, Flaw> {
         if pack.is_empty() {
             return Err(Flaw::Empty);
@@ -133,7 +131,7 @@ impl<I: Input> Decoder<I> {
         set.map(Value::Set).ok_or(TWICE)
     }
 
-    /// Members one by one.
+    /// Reads a plain sequence of members.
     pub(crate) fn set_of_members(&mut self) -> Result<Value, Flaw> {
         let (mut set, count) = (Set::default(), self.count()?);
         for _ in 0..count {
@@ -142,7 +140,7 @@ impl<I: Input> Decoder<I> {
         Ok(Value::Set(set))
     }
 
-    /// Reads a member of a set that is said to have `count` of them.
+    /// Reads one member into `set`; `count` is a size hint.
     pub(crate) fn add_member(&mut self, set: &mut Set, count: u64) -> Result<(), Flaw> {
         self.read_first()?;
         if set.is_empty() {

@@ -1,10 +1,10 @@
-//! Vector sets, as the module of Redis 8 stores them:
+//! Vector set serialization, compatible with the Redis 8 module:
 //!
 //! ```text
-//! module, dimensions, count, quantization | links << 8, flags, [1: dimensions that come, matrix], element ..., 0
-//! element    name, [2: attributes], vector, count of numbers, numbers: id, levels, (count, room, id ...) ..., length and range
+//! module, dimensions, count, quantization | links << 8, flags, [1: input dimensions, matrix], element ..., 0
+//! element    name, [2: attributes], vector, param count, params: id, levels, (count, capacity, id ...) ..., norm and range
 //! ```
-//! Each string and each number stands behind its kind. All links lead both ways.
+//! Each string and integer is preceded by its module opcode. All links are bidirectional.
 
 use std::borrow::Cow;
 
@@ -23,18 +23,19 @@ use crate::vector::{
 };
 use crate::{StrRef, Value, ValueRef, VectorSet};
 
-/// What a set has, as bits.
+/// Header flags.
 const PROJECTION: u64 = 1;
 const ATTRIBUTES: u64 = 2;
 
 const LINKS_SHIFT: u32 = 8;
-/// What a set links that says nothing of it.
+/// The HNSW `M` used when the header does not specify one.
 const LINKS_DEFAULT: u64 = 16;
-/// Behind the level of an element: whether its levels say which of their links is the longest. We leave that to the reader.
+/// Position of the format byte in the level word. Format 1 records each level's worst link; we write 0, so the loader
+/// computes it.
 const LONGEST_SHIFT: u32 = 24;
 const BITS: u64 = 0xff;
 
-/// Entries of a matrix that are written in one go.
+/// Matrix entries written per step.
 const ENTRIES: usize = 4096;
 
 const DAMAGED: Flaw = Flaw::Damaged("a vector set that is damaged");
@@ -52,7 +53,7 @@ impl Collection for VectorSet {
         self.memory(samples)
     }
 
-    /// A value of a module says whose it is behind the type: `rdb/module.rs` knows it.
+    /// Module values are dispatched by module ID in `rdb/module.rs`.
     fn reader<I: Input>(_: u8, _: Version) -> Option<Read<I>> {
         None
     }
@@ -61,13 +62,13 @@ impl Collection for VectorSet {
         module::VALUE
     }
 
-    /// The module comes first.
+    /// The encoding starts with the module ID.
     fn whole(&self) -> Result<Cow<'_, [u8]>, usize> {
         Err(module::VECTOR_SET as usize)
     }
 
     fn write(&self, part_writer: &mut PartWriter<'_>) -> bool {
-        // Unit 0 is the head, 1 the matrix, then come the elements.
+        // Unit 0 is the header, unit 1 the matrix, and the rest are the elements.
         if part_writer.at.unit == 0 {
             self.write_head(part_writer);
             part_writer.at.unit = 1;
@@ -90,7 +91,7 @@ impl Collection for VectorSet {
         true
     }
 
-    /// One request with all of it: nothing else brings back the vectors to the last bit, nor those that were reduced.
+    /// Emits a single RESTORE, the only way to reproduce the vectors bit for bit, including reduced ones.
     fn request(&self, words: &mut Words<'_>, _: &mut Position) -> bool {
         let mut payload = Vec::new();
         rdb::dump(ValueRef::VectorSet(self), Compression::Lzf, &mut payload);
@@ -152,10 +153,10 @@ impl VectorSet {
         true
     }
 
-    /// Name, attributes and vector of an element; false if there is more of them.
+    /// Writes an element's name, attributes and vector. Returns `false` if unfinished.
     fn write_texts(&self, part_writer: &mut PartWriter<'_>, number: u32) -> bool {
         let (name, attributes) = self.texts(number);
-        // Each takes two steps: the kind, and the text.
+        // Each takes two steps: the opcode, then the string.
         while part_writer.at.skip < 6 {
             let is_left_out = part_writer.at.skip / 2 == 1 && self.with_attributes() == 0;
             if is_left_out {
@@ -182,7 +183,7 @@ impl VectorSet {
         true
     }
 
-    /// The numbers of an element. Those by which elements name each other begin with 1.
+    /// Writes an element's integer parameters. Element IDs start at 1.
     fn write_links(&self, part_writer: &mut PartWriter<'_>, number: u32) {
         let mut numbers = vec![u64::from(number) + 1, 0];
         for (level, links) in self.neighbours(number).enumerate() {
@@ -207,7 +208,7 @@ fn write_number(part_writer: &mut PartWriter<'_>, number: u64) {
 }
 
 impl<I: Input> Decoder<I> {
-    /// From the first piece on.
+    /// Reads a vector set, starting after the module ID.
     pub(crate) fn vector_set(&mut self) -> Result<Value, Flaw> {
         let (dimensions, count) = (self.size(DIMENSIONS_MAX)?, self.number()?);
         let config = self.number()?;
@@ -261,7 +262,7 @@ impl<I: Input> Decoder<I> {
         Projection::with_matrix(input, output, self.text()?).ok_or(DAMAGED)
     }
 
-    /// The numbers of an element.
+    /// Reads an element's integer parameters.
     fn links(&mut self, element: &mut LoadedElement, loading: &mut Loading) -> Result<(), Flaw> {
         let mut rest = self.number()?;
         let mut next = |decoder: &mut Self| {
@@ -295,7 +296,7 @@ impl<I: Input> Decoder<I> {
         if rest == 0 { Ok(()) } else { Err(DAMAGED) }
     }
 
-    /// A number from 1 to `most`.
+    /// Reads an integer in `1..=max`.
     fn size(&mut self, most: usize) -> Result<usize, Flaw> {
         let size = usize::try_from(self.number()?).unwrap_or(usize::MAX);
         (1..=most).contains(&size).then_some(size).ok_or(DAMAGED)

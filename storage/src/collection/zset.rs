@@ -1,5 +1,5 @@
-//! Sorted sets: a listpack of members and scores in turn (before version 10 a ziplist), or one by one, the score as eight
-//! bytes or, of old, as text.
+//! Sorted set serialization: a listpack of alternating members and scores (a ziplist before RDB 10), or plain pairs
+//! with the score as a binary double or, in old versions, a string.
 
 use std::borrow::Cow;
 
@@ -59,7 +59,7 @@ impl Collection for Zset {
         self.listpack().ok_or(self.len())
     }
 
-    /// From the last member to the first, as Redis loads that faster.
+    /// Writes members in descending order, which Redis loads faster.
     fn write(&self, part_writer: &mut PartWriter<'_>) -> bool {
         let done = usize::try_from(part_writer.at.unit).unwrap_or(usize::MAX);
         let Some(next) = self.len().saturating_sub(1).checked_sub(done) else {
@@ -87,7 +87,7 @@ impl Collection for Zset {
     }
 }
 
-/// The shortest form that reads as the same number.
+/// Returns the shortest representation that round-trips.
 fn text_of(score: f64) -> String {
     match score {
         f64::INFINITY => "inf".to_owned(),
@@ -97,13 +97,13 @@ fn text_of(score: f64) -> String {
 }
 
 impl<I: Input> Decoder<I> {
-    /// Members and scores in turn.
+    /// Reads a listpack of alternating members and scores.
     pub(crate) fn zset_in_listpack(&mut self) -> Result<Value, Flaw> {
         let pack = self.listpack()?;
         self.zset_of(pack)
     }
 
-    /// The same before version 10.
+    /// Reads a ziplist sorted set (before RDB 10).
     pub(crate) fn zset_in_ziplist(&mut self) -> Result<Value, Flaw> {
         let pack = self.ziplist()?;
         self.zset_of(pack)
@@ -119,12 +119,12 @@ impl<I: Input> Decoder<I> {
         ))
     }
 
-    /// Members one by one, each with a double.
+    /// Reads plain pairs with binary scores.
     pub(crate) fn zset_with_doubles(&mut self) -> Result<Value, Flaw> {
         self.zset_with(|me| Ok(f64::from_le_bytes(me.input.array()?)))
     }
 
-    /// The same before version 8, each with a text.
+    /// Reads plain pairs with string scores (before RDB 8).
     pub(crate) fn zset_with_texts(&mut self) -> Result<Value, Flaw> {
         self.zset_with(Self::score_text)
     }

@@ -1,9 +1,9 @@
-//! A copy of another node's databases takes the place of one's own.
+//! Replaces a database's contents with a dataset received in a full resync.
 
 use super::Db;
 
 impl Db {
-    /// The keys of `other` are here, in place of none.
+    /// Moves the keys of `other` into this database, which must be empty.
     pub(super) fn adopt(&mut self, mut other: Db) {
         if self.walk.is_none() {
             self.generation = other.generation;
@@ -18,7 +18,7 @@ impl Db {
         self.announce_all();
     }
 
-    /// No key is part of the snapshot that is being taken.
+    /// Sets the generation of every entry, to exclude them from the running snapshot.
     fn rejuvenate(&mut self, generation: u32) {
         let mut cursor = 0;
         loop {
@@ -59,7 +59,6 @@ mod tests {
         assert!(!dbs[1].contains(b"new"));
     }
 
-    /// It shows what was there when it began.
     #[test]
     fn a_copy_does_not_get_into_a_snapshot_that_is_being_taken() {
         for (begins, layout) in [0, 1]

@@ -16,12 +16,13 @@ pub struct Databases {
     touches: bool,
     keeps_expired: bool,
     tells_made: bool,
-    /// Databases that were lent to be changed since [`Databases::take_lent`], one bit each (the last for all above 62).
+    /// Bitmap of the databases borrowed mutably since [`Databases::take_borrowed`]. Bit 63 covers all databases from 63
+    /// up.
     lent: u64,
 }
 
 impl Databases {
-    /// `count` empty databases. The seed keeps clients from choosing keys that collide.
+    /// Creates `count` empty databases. `seed` protects against hash flooding.
     pub fn new(count: usize, layout: Layout, seed: u64) -> Self {
         let dbs = (0..count as u64)
             .map(|n| Db::new(layout, seed.wrapping_add(n)))
@@ -37,23 +38,22 @@ impl Databases {
         }
     }
 
-    /// How many there are.
     pub fn count(&self) -> usize {
         self.dbs.len()
     }
 
-    /// Unix time in milliseconds for all lookups until the next call, and how accesses are remembered.
+    /// Sets the clock (Unix time in milliseconds) and the access policy for subsequent lookups.
     pub fn set_now(&mut self, now_ms: i64, access: Access) {
         (self.now_ms, self.access) = (now_ms, access);
     }
 
-    /// Whether reads move the access clock until the next call (CLIENT NO-TOUCH).
+    /// Sets whether lookups update the access clock (CLIENT NO-TOUCH).
     pub fn set_touches(&mut self, touches: bool) {
         self.touches = touches;
     }
 
-    /// Whether [`Databases::take_lent`] has anything to tell of keys found expired. The common case, that one database was
-    /// lent and nothing in it has expired, is settled at once.
+    /// Returns whether a borrowed database may have events to drain. Has a fast path for the common case of one
+    /// borrowed database with none.
     #[inline]
     pub fn may_have_expired(&mut self) -> bool {
         let db = self.lent.trailing_zeros() as usize;
@@ -63,12 +63,12 @@ impl Databases {
         self.lent != 0
     }
 
-    /// Whether keys whose time is up are hidden and stay, instead of being removed, until the next call.
+    /// Sets whether expired keys are hidden instead of removed.
     pub fn set_keeps_expired(&mut self, keeps_expired: bool) {
         self.keeps_expired = keeps_expired;
     }
 
-    /// Whether keys that are made are told of, until the next call.
+    /// Sets whether newly created keys are collected for [`Db::drain_created`].
     pub fn set_tells_made(&mut self, tells_made: bool) {
         if self.tells_made != tells_made {
             self.tells_made = tells_made;
@@ -78,8 +78,8 @@ impl Databases {
         }
     }
 
-    /// These databases hold what `copy` holds; what they held is handed out. Whoever waits for keys goes on waiting, and is
-    /// told of those that are there now. Databases that `copy` has beyond ours must be empty; all are of one layout.
+    /// Replaces the contents with those of `copy` and returns the old data. Waiters stay registered and are signalled
+    /// for keys that now exist. `copy` must have the same layout, and any extra databases in it must be empty.
     pub fn adopt(&mut self, copy: Databases) -> Vec<Removed> {
         let old: Vec<Removed> = self.iter_mut().map(Db::take_all).collect();
         for (db, other) in self.iter_mut().zip(copy.dbs) {
@@ -88,7 +88,7 @@ impl Databases {
         old
     }
 
-    /// Numbers of the databases that were lent to be changed since the last call.
+    /// Returns the indexes of the databases borrowed mutably since the last call.
     #[inline]
     pub fn take_lent(&mut self) -> impl Iterator<Item = usize> + use<> {
         let (mut lent, count, mut next) = (mem::take(&mut self.lent), self.dbs.len(), 0);
@@ -96,7 +96,7 @@ impl Databases {
             if lent == 0 {
                 return None;
             }
-            // The last bit stays: it stands for all databases from its own on.
+            // Bit 63 is never cleared: it covers all remaining databases.
             let lowest = lent.trailing_zeros() as usize;
             if lowest < 63 {
                 lent &= lent - 1;
@@ -108,21 +108,21 @@ impl Databases {
         })
     }
 
-    /// `key` will be looked up more than once in a database, and this is its hash: to say so saves making it again. It must
-    /// be forgotten before something else may stand where the key stands.
+    /// Caches the hash of a key that will be looked up repeatedly. The cache is keyed by address, so clear it before
+    /// the key's memory is reused.
     #[inline]
     pub fn remember_hash(&mut self, db: usize, key: &[u8], hash: u64) {
         self.dbs[db].remember_hash(key, hash);
     }
 
-    /// Ends [`Databases::remember_hash`].
+    /// Clears the hash stored by [`Databases::cache_hash`].
     #[inline]
     pub fn forget_hash(&mut self, db: usize) {
         self.dbs[db].forget_hash();
     }
 
-    /// Exchanges the contents of two databases. Whoever waits for keys goes on waiting under the same number, and is told
-    /// of the keys that are there now.
+    /// Swaps the contents of two databases. Waiters stay with their database index and are signalled for keys that now
+    /// exist.
     pub fn swap(&mut self, a: usize, b: usize) {
         if a == b {
             return;
@@ -138,8 +138,8 @@ impl Databases {
         right.announce_all();
     }
 
-    /// The oldest version of RDB files that can hold everything there is, so that older servers read what they can. What was
-    /// there once counts until its database is empty.
+    /// Returns the lowest RDB version that can hold the dataset, for compatibility with older servers. A deleted value
+    /// may still count until its database is empty.
     pub fn rdb_version(&self) -> u32 {
         let needed = self.dbs.iter().filter(|db| !db.is_empty()).map(|db| {
             let is_timed = !db.timed.is_empty();
@@ -151,12 +151,10 @@ impl Databases {
         needed.max().unwrap_or(rdb::VERSION)
     }
 
-    /// All of them in order.
     pub fn iter(&self) -> impl Iterator<Item = &Db> {
         self.dbs.iter()
     }
 
-    /// All of them in order.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Db> {
         let (now_ms, access, touches) = (self.now_ms, self.access, self.touches);
         self.lent = u64::MAX;

@@ -1,4 +1,4 @@
-//! Keys seen as many: all of them, those of a slot, some chosen at random.
+//! Bulk key operations: scans, random sampling, active expiry and per-slot access.
 
 use std::mem;
 
@@ -7,35 +7,34 @@ use super::{Db, Removed};
 use crate::entry::Entry;
 use crate::{Rng, Spread, Table, ValueRef, rdb};
 
-/// Draws of a random key among keys that may all be over.
+/// Maximum attempts to draw an eligible random key.
 const DRAWS_MAX: usize = 100;
-/// Entries that are looked at for one bucket that was chosen at random.
+/// Entries sampled, starting from one random bucket.
 const NEIGHBOURS: usize = 16;
-/// Neighbours that are looked at where some are never evicted.
+/// Maximum entries examined per sample when some keys are exempt from eviction.
 const NEIGHBOURS_MAX: usize = 1000;
 
 /// A key that might be evicted.
 #[derive(Debug)]
 pub struct Candidate<'a> {
     entry: &'a Entry,
-    /// How long it was not used (LRU) or how rarely (LFU): the higher the better to evict.
+    /// Eviction score from the idle time (LRU) or frequency (LFU); higher scores are evicted first.
     pub idleness: u64,
 }
 
 impl<'a> Candidate<'a> {
-    /// Its name.
     pub fn key(&self) -> &'a [u8] {
         self.entry.key()
     }
 
-    /// When its time is up, Unix time in milliseconds.
+    /// Returns the expiry as Unix time in milliseconds.
     pub fn expire_at(&self) -> Option<i64> {
         self.entry.expire_at()
     }
 }
 
 impl Db {
-    /// A random living key. Where keys whose time is up stay there may be no other: then one of them.
+    /// Returns a random unexpired key. On a replica all keys may be expired, so it eventually returns one of those.
     pub fn random_key(&mut self, rng: &mut Rng) -> Option<Vec<u8>> {
         let mut draws = 0;
         loop {
@@ -47,8 +46,8 @@ impl Db {
         }
     }
 
-    /// Visits the keys of one place of the tables and returns the cursor of the next, 0 at the end. A key that is there
-    /// from the first call to the last is visited at least once.
+    /// Visits the keys at `cursor` and returns the next cursor, or 0 at the end. A key that exists throughout the scan
+    /// is visited at least once.
     pub fn scan(&mut self, cursor: u64, visit: &mut dyn FnMut(&[u8], ValueRef<'_>)) -> u64 {
         let now_ms = self.now_ms;
         self.tables.scan(cursor, &mut |entry| {
@@ -58,7 +57,7 @@ impl Db {
         })
     }
 
-    /// Visits every living key.
+    /// Visits every unexpired key.
     pub fn for_each(&mut self, visit: &mut dyn FnMut(&[u8], ValueRef<'_>)) {
         for entry in self
             .tables
@@ -69,7 +68,7 @@ impl Db {
         }
     }
 
-    /// Visits every living key, its value and the time of its expiry.
+    /// Visits every unexpired key with its value and expiry.
     pub fn for_each_entry(&mut self, mut visit: impl FnMut(&[u8], ValueRef<'_>, Option<i64>)) {
         for entry in self
             .tables
@@ -80,12 +79,12 @@ impl Db {
         }
     }
 
-    /// How the keys are spread over the buckets of the tables; see [`Table::spread`].
+    /// Returns hash table statistics; see [`Table::stats`].
     pub fn spread(&self, counted: bool) -> Spread {
         self.tables.spread(counted)
     }
 
-    /// Empties the database and hands out what it held, to be dropped here or on another thread.
+    /// Empties the database and returns its contents, which may be freed on another thread.
     pub fn take_all(&mut self) -> Removed {
         self.cycle_at = 0;
         self.timed = TimedHashes::default();
@@ -97,8 +96,7 @@ impl Db {
         self.let_all_go(tables)
     }
 
-    /// Looks at the keys with a time to live in `buckets` buckets of the tables and removes those whose time is up.
-    /// Returns how many were removed.
+    /// Runs active expiry over the next `buckets` buckets. Returns the number of keys removed.
     pub fn expire_some(&mut self, buckets: usize) -> usize {
         let (now_ms, mut over) = (self.now_ms, Vec::new());
         self.cycle_at = self.tables.drain_marked(
@@ -118,7 +116,7 @@ impl Db {
         count
     }
 
-    /// A random key, or a random one with a time to live, as a candidate for eviction.
+    /// Returns a random eviction candidate. With `volatile_only`, considers only keys with a TTL.
     pub fn candidate(&self, rng: &mut Rng, only_timed: bool) -> Option<Candidate<'_>> {
         for _ in 0..DRAWS_MAX {
             let entry = if only_timed {
@@ -133,7 +131,8 @@ impl Db {
         None
     }
 
-    /// Some neighbours in the table instead, which cost less to find. None only if there is no such key.
+    /// Samples adjacent table entries as eviction candidates, which is cheaper than independent draws. Empty only if no
+    /// eligible key is found.
     pub fn candidates(
         &self,
         rng: &mut Rng,
@@ -157,12 +156,12 @@ impl Db {
         Candidate { entry, idleness }
     }
 
-    /// Number of keys in a slot, expired ones not yet removed included; 0 where keys are not kept by slot.
+    /// Returns the number of keys in a slot, including expired ones not yet removed, or 0 without per-slot tables.
     pub fn count_in_slot(&self, slot: u16) -> usize {
         self.tables.slot(slot).map_or(0, Table::len)
     }
 
-    /// Up to `count` of the keys that [`Db::count_in_slot`] counts.
+    /// Returns up to `count` of the keys counted by [`Db::count_in_slot`].
     pub fn keys_in_slot(&self, slot: u16, count: usize) -> Vec<Vec<u8>> {
         let entries = self.tables.slot(slot).into_iter().flatten();
         entries
@@ -171,7 +170,7 @@ impl Db {
             .collect()
     }
 
-    /// As [`Db::scan`], within one slot.
+    /// Like [`Db::scan`], but within one slot.
     pub fn scan_slot(
         &self,
         slot: u16,
@@ -188,7 +187,7 @@ impl Db {
         })
     }
 
-    /// Empties a slot and hands out what it held, to be dropped here or on another thread.
+    /// Empties a slot and returns its contents, which may be freed on another thread.
     pub fn take_slot(&mut self, slot: u16) -> Removed {
         match self.tables.take_slot(slot) {
             None => Removed::default(),

@@ -1,21 +1,22 @@
-//! Keys that are never evicted (BLESS). The mark is a bit of the entry, and stays when the key gets another value.
+//! Keys exempt from eviction (BLESS NO-EVICT). The flag is a bit in the entry and survives overwrites.
 //!
-//! The database counts them. While files are loaded parts of the databases are elsewhere: only the sum of all counts is right then.
+//! Each database counts these keys. During loading, slots may be split across shards, and only the sum of all counts is
+//! correct.
 
 use super::Db;
 
 impl Db {
-    /// Number of keys that are never evicted.
+    /// Returns the number of keys exempt from eviction.
     pub fn kept(&self) -> usize {
         usize::try_from(self.kept).unwrap_or(0)
     }
 
-    /// Whether the key is never evicted; none if there is no such key. Leaves no trace.
+    /// Returns the key's no-evict flag, or `None` for a missing key. Does not record an access.
     pub fn is_kept(&mut self, key: &[u8]) -> Option<bool> {
         self.live(key).map(|entry| entry.is_kept())
     }
 
-    /// Lets the key never be evicted, or be evicted again. False if there is no such key, or it was so already.
+    /// Sets the key's no-evict flag. Returns `false` if the key is missing or the flag is unchanged.
     pub fn set_kept(&mut self, key: &[u8], is_kept: bool) -> bool {
         if self.is_kept(key) != Some(!is_kept) {
             return false;
@@ -28,7 +29,7 @@ impl Db {
         true
     }
 
-    /// As [`Db::scan`], only of keys that are never evicted.
+    /// Like [`Db::scan`], but visits only no-evict keys.
     pub fn scan_kept(&self, cursor: u64, visit: &mut dyn FnMut(&[u8])) -> u64 {
         self.tables.scan(cursor, &mut |entry| {
             if entry.is_kept() && !entry.is_over(self.now_ms) {

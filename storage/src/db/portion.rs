@@ -1,4 +1,4 @@
-//! The keys of some slots go from the databases of one shard to those of another, as they stand: nothing is copied.
+//! Moves the keys of a slot range between shards without copying them.
 
 use std::mem;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use super::timed::TimedHashes;
 use crate::entry::Entry;
 use crate::tables::Stretch;
 
-/// Keys on their way.
+/// Keys in transit between shards.
 #[derive(Debug)]
 pub struct KeyTransfer {
     stretch: Stretch<Entry>,
@@ -19,17 +19,17 @@ pub struct KeyTransfer {
 }
 
 impl Databases {
-    /// Where to cut the slots into `count` stretches with about as many keys each: the first slot of each stretch but the
-    /// first. None if a stretch would have no key, or keys are not kept by slot.
+    /// Splits the slots into `count` ranges with similar key counts and returns the first slot of every range but the
+    /// first. Returns `None` if a range would be empty or there are no per-slot tables.
     pub fn divide(&self, count: usize) -> Option<Vec<u16>> {
         let begins = self[0].tables.divide(count)?;
         Some(begins.into_iter().map(|slot| slot as u16).collect())
     }
 
-    /// Takes the keys of these slots out; none where keys are not kept by slot.
+    /// Removes and returns the keys in `slots`, or `None` without per-slot tables.
     ///
     /// # Panics
-    /// While a snapshot is taken: it would miss them.
+    /// If a snapshot is running, because it would miss the keys.
     pub fn take_portion(&mut self, slots: Range<u16>) -> Option<KeyTransfer> {
         let db = &mut self[0];
         assert!(db.walk.is_none(), "a snapshot needs all keys");
@@ -43,14 +43,14 @@ impl Databases {
         })
     }
 
-    /// Puts keys in, none of whose slots has a key here.
+    /// Inserts transferred keys.
     ///
     /// # Panics
-    /// If one has, or while a snapshot is taken.
+    /// If one of their slots is not empty here, or a snapshot is running.
     pub fn put_portion(&mut self, portion: KeyTransfer) {
         let db = &mut self[0];
         assert!(db.walk.is_none(), "a snapshot is of one moment");
-        // While no snapshot is taken all keys are of one generation: those here and those that come.
+        // With no snapshot running, existing and incoming keys must share one generation bit.
         assert!(
             db.is_empty() || db.generation == portion.generation,
             "keys of two generations"
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!((here[0].len(), here[0].expires()), (6, 5));
     }
 
-    /// Or the next snapshot would not have them.
+    /// Otherwise the next snapshot would skip them.
     #[test]
     fn keys_made_elsewhere_are_of_the_generation_of_those_that_stayed() {
         let (mut here, mut there) = (databases(1), databases(1));

@@ -1,15 +1,14 @@
-//! Prefetching the cache lines that coming look-ups will read.
+//! Prefetches the cache lines that upcoming lookups will read.
 
 use super::Db;
 use crate::entry::Entry;
 
 impl Db {
-    /// Keys whose look-ups can wait for memory together. Two or three lines of the cache each: they must not drive one
-    /// another out of the first of the caches.
+    /// Number of keys prefetched together. Each needs two or three cache lines, and all must fit in L1.
     pub const TOGETHER: usize = 16;
 
-    /// Prefetches what the look-ups of these keys will read, of the first [`Db::TOGETHER`] of them: cache misses that overlap
-    /// take hardly longer than one. Returns their hashes.
+    /// Prefetches the first [`Db::PREFETCH_BATCH`] keys and returns their hashes. Overlapping cache misses take little
+    /// longer than one.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> [u64; Db::TOGETHER] {
         let mut hashes = [0; Db::TOGETHER];
         let mut count = 0;
@@ -33,13 +32,13 @@ impl Db {
         hashes
     }
 
-    /// The hash of `key` for [`Db::prefetch_table`] and those that follow it.
+    /// Returns the hash of `key` for [`Db::prefetch_table`] and the later prefetch stages.
     #[inline]
     pub fn hash_of(&self, key: &[u8]) -> u64 {
         self.tables.hash(key)
     }
 
-    /// See [`Databases::remember_hash`].
+    /// See [`Databases::cache_hash`].
     #[inline]
     pub(super) fn remember_hash(&mut self, key: &[u8], hash: u64) {
         self.tables.remember_hash(key, hash);
@@ -50,32 +49,32 @@ impl Db {
         self.tables.forget_hash();
     }
 
-    /// A key of this hash will be looked up in some 200 ns.
+    /// Stage 1: prefetches the table header, about 200 ns before the lookup.
     #[inline]
     pub fn prefetch_table(&self, hash: u64) {
         self.tables.prefetch_table(hash);
     }
 
-    /// A key of this hash will be looked up in some 100 ns, and its table was asked for before.
+    /// Stage 2: prefetches the bucket, about 100 ns before it is needed.
     #[inline]
     pub fn prefetch_bucket(&self, hash: u64) {
         self.tables.prefetch_bucket(hash);
     }
 
-    /// A key of this hash will be looked up in some 100 ns, and its bucket was asked for before. True = call
-    /// [`Db::prefetch_chained`] in the middle of that time.
+    /// Stage 3: prefetches the entry, about 100 ns before the lookup. If it returns `true`, call
+    /// [`Db::prefetch_chained`] halfway through that time.
     #[inline]
     pub fn prefetch_entry(&self, hash: u64) -> bool {
         self.tables.prefetch_record(hash)
     }
 
-    /// See [`Db::prefetch_entry`].
+    /// Prefetches the entry from a chained bucket; see [`Db::prefetch_entry`].
     #[inline]
     pub fn prefetch_chained(&self, hash: u64) {
         self.tables.prefetch_chained(hash);
     }
 
-    /// Later than [`Db::prefetch_entry`], and only worth it where values are large.
+    /// Prefetches the rest of the entry after [`Db::prefetch_entry`]. Only worthwhile for large values.
     #[inline]
     pub fn prefetch_value(&self, hash: u64) {
         self.tables.prefetch_rest(hash, Entry::size);

@@ -1,26 +1,24 @@
-//! Keys as snapshots see them: with their expiry and their usage, whether or not their time is up.
+//! Key access for saving and loading snapshots. Includes metadata and expired keys.
 
 use super::{Db, Entry, timed};
 use crate::access::Usage;
 use crate::{Value, ValueRef};
 
-/// A key and all that is known of it.
+/// A key with its value and metadata.
 #[derive(Debug, Clone, Copy)]
 pub struct Stored<'a> {
-    /// Its name.
     pub key: &'a [u8],
-    /// What it holds.
     pub value: ValueRef<'a>,
-    /// Unix time in milliseconds; none = lives for ever.
+    /// Unix time in milliseconds, or `None` without a TTL.
     pub expire_at: Option<i64>,
-    /// How it was used, as the policy in force remembers.
+    /// LRU or LFU information, depending on the current policy.
     pub usage: Usage,
-    /// Whether it is never evicted.
+    /// Whether the key is exempt from eviction.
     pub is_kept: bool,
 }
 
 impl Db {
-    /// As [`Db::scan`], with all that is known of the keys; those whose time is up are shown as well.
+    /// Like [`Db::scan`], but includes metadata and expired keys.
     pub fn scan_stored(&self, cursor: u64, visit: &mut dyn FnMut(Stored<'_>)) -> u64 {
         self.tables.scan(cursor, &mut |entry| {
             visit(Stored {
@@ -38,7 +36,7 @@ impl Db {
         self.tables.reserve(count);
     }
 
-    /// Puts a key from a snapshot in; false if there is one of this name, which stays. Nobody is told of it.
+    /// Inserts a key from a snapshot without signalling waiters. Returns `false` and changes nothing if the key exists.
     pub fn load(
         &mut self,
         key: &[u8],
@@ -63,7 +61,7 @@ impl Db {
         true
     }
 
-    /// Lets a key look as if it had been used so; does nothing if there is no such key or the policy does not remember this.
+    /// Sets a key's idle time or frequency. Does nothing if the key is missing or the policy does not track it.
     pub fn set_usage(&mut self, key: &[u8], usage: Usage) {
         let recalled = self.access.recall(usage);
         if let (Some(bits), Some(entry)) = (recalled, self.live(key)) {

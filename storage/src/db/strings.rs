@@ -5,7 +5,7 @@ use crate::entry::Entry;
 use crate::{Shared, StrRef, StringEncoding, Value, ValueRef, WrongType};
 
 impl Db {
-    /// Read lookup of a string.
+    /// Looks up a string for reading.
     #[inline]
     pub fn string(&mut self, key: &[u8]) -> Result<Option<StrRef<'_>>, WrongType> {
         match self.get(key) {
@@ -15,18 +15,19 @@ impl Db {
         }
     }
 
-    /// The bytes of a long string, to be read when the key may have changed; none if the string is short or no string.
+    /// Returns a shared handle to a long string that stays valid if the key changes. Returns `None` for short strings
+    /// and other types.
     pub fn share_string(&mut self, key: &[u8]) -> Option<Shared> {
         let long = self.tables.get_mut(key)?.long_mut()?;
         Some(long.share())
     }
 
-    /// What OBJECT ENCODING says of a string.
+    /// Returns a string's encoding, for OBJECT ENCODING.
     pub fn string_encoding(&mut self, key: &[u8]) -> Option<StringEncoding> {
         self.live(key)?.string_encoding()
     }
 
-    /// Writes a string over whatever the key held.
+    /// Stores a string, replacing any existing value.
     #[inline]
     pub fn set_string(&mut self, key: &[u8], bytes: &[u8], ttl: Ttl) {
         let hash = self.settle_for_write(key);
@@ -41,7 +42,7 @@ impl Db {
             let initial = self.stamp();
             return self.add(hash, key, Entry::string(key, bytes, expire_at, initial));
         };
-        // A key that is written often is used often: the new value inherits what is known of the old one.
+        // Writes count as accesses, so the new value inherits the old one's access bits.
         let used = touch(access, touches, entry.access()) | entry.kept();
         let old = entry.expire_at();
         let new = match ttl {
@@ -59,7 +60,7 @@ impl Db {
         self.announce(key);
     }
 
-    /// As [`Db::set_string`], without a copy.
+    /// Like [`Db::set_string`], but does not copy the bytes.
     pub fn set_shared(&mut self, key: &[u8], bytes: Shared, ttl: Ttl) {
         let expire_at = match ttl {
             Ttl::Clear => None,
@@ -69,7 +70,7 @@ impl Db {
         self.insert(key, Value::Shared(bytes), expire_at);
     }
 
-    /// Writes an integer over a string or nothing; the time to live stays.
+    /// Stores an integer and keeps the TTL. The key must be missing or hold a string.
     #[inline]
     pub fn set_int(&mut self, key: &[u8], n: i64) {
         let hash = self.settle_for_write(key);
@@ -84,7 +85,7 @@ impl Db {
         }
     }
 
-    /// Writes the text of a float over a string or nothing, never as an integer; the time to live stays.
+    /// Stores a formatted float, never integer-encoded, and keeps the TTL. The key must be missing or hold a string.
     pub fn set_float(&mut self, key: &[u8], text: &[u8]) {
         let hash = self.settle_for_write(key);
         let initial = self.stamp();
@@ -94,8 +95,7 @@ impl Db {
         }
     }
 
-    /// Lets `edit` change the bytes of a string in place (created empty if there is no key); the time to live stays and
-    /// the encoding becomes `raw`.
+    /// Edits a string in place, creating an empty one if needed. Keeps the TTL and changes the encoding to `raw`.
     pub fn edit_string<T>(
         &mut self,
         key: &[u8],

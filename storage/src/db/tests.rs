@@ -4,7 +4,7 @@ use super::*;
 use crate::tables::tests::LAYOUTS;
 use crate::{Databases, Rng};
 
-/// What a database should hold: the value and the time of expiry.
+/// The expected value and expiry of each key.
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<i64>)>;
 
 struct Twin {
@@ -40,7 +40,7 @@ impl Twin {
         keys.cloned().collect()
     }
 
-    /// Time goes on; keys whose time is up are gone from the model, and sooner or later from the database.
+    /// Advances the clock. The model drops expired keys at once; the database does so lazily.
     fn pass_time(&mut self) {
         self.now += self.rng.below(30) as i64;
         let now = self.now;
@@ -106,13 +106,13 @@ impl Twin {
         assert_eq!(self.dbs[0].count_in_slot(slot), 0);
     }
 
-    /// Everything is as in the model once no key is there whose time is up.
+    /// Removes all expired keys and compares the database with the model.
     fn compare(&mut self) {
         self.pass_time();
         let db = &mut self.dbs[0];
         let timed = |(_, expire_at): &&(Vec<u8>, Option<i64>)| expire_at.is_some();
         let timed = self.model.values().filter(timed).count();
-        // Each round passes every bucket once.
+        // Each expiry cycle visits every bucket once.
         for _ in 0..100_000 {
             if db.expires() == timed {
                 break;
@@ -183,7 +183,6 @@ fn a_database_behaves_like_a_map_in_which_keys_expire() {
     }
 }
 
-/// Whoever makes room goes on until nothing is left, and finds every key.
 #[test]
 fn candidates_for_eviction_are_found_to_the_last_one() {
     let cases = LAYOUTS

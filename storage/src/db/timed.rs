@@ -1,7 +1,8 @@
-//! Hashes whose fields have times to live, and sets whose members have; these are fields here too.
+//! Expiry of hash fields and set members, both called fields here.
 //!
-//! The database knows each by the nearest of these times, or by one before it, so nobody has to look for fields whose time is up.
-//! Whoever changes times says so by [`Db::note_times`]; keys that come and go are noted here.
+//! Each key with field TTLs is indexed at or before its earliest field expiry, so expired fields are found without
+//! scanning. Callers that change field TTLs must call [`Db::update_field_expiry`]; inserted and removed keys are
+//! handled automatically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -12,32 +13,29 @@ use crate::entry::Entry;
 use crate::tree::Tree;
 use crate::{Hash, Kind, Value, ValueRef, rdb};
 
-/// Fields that one look at a hash takes out at most.
+/// Maximum fields that one lookup expires.
 const AT_ONCE: usize = 1000;
 
-/// The time under which a hash is noted, and the hash value of its key: a copy of the key would take as much again.
+/// The indexed expiry and the key's hash. Storing a copy of the key would double the memory.
 type Record = (i64, u64);
 
-/// See the module.
+/// Keys with field TTLs, ordered by expiry.
 #[derive(Debug, Default)]
 pub(super) struct TimedHashes {
-    /// By slot: what moves with its slot costs nothing. All are in slot 0 where keys are not kept by slot.
+    /// One tree per slot, so that moving a slot is cheap. Without per-slot tables, everything is in slot 0.
     slots: BTreeMap<u16, Tree<Record>>,
-    /// The nearest time of each slot.
+    /// The earliest expiry of each slot.
     order: BTreeSet<(i64, u16)>,
     len: usize,
 }
 
-/// Fields that were taken out of a hash, or members out of a set, because their time was up.
+/// Hash fields or set members that were removed because they expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpiredFields {
-    /// The key.
     pub key: Vec<u8>,
-    /// What it holds.
     pub kind: Kind,
-    /// Their names.
     pub fields: Vec<Vec<u8>>,
-    /// Whether they were the last ones, so that the key has gone.
+    /// Whether the key was deleted because no fields remain.
     pub were_last: bool,
 }
 
@@ -47,7 +45,7 @@ impl TimedHashes {
         self.len == 0
     }
 
-    /// A hash that is looked up hides the fields whose time is up now.
+    /// Passes the current time to a hash or set, so that it hides expired fields.
     #[inline]
     pub(super) fn set_clock(&self, entry: &mut Entry, now_ms: i64) {
         if !self.is_empty()
@@ -57,7 +55,7 @@ impl TimedHashes {
         }
     }
 
-    /// A hash is known by another time than before, none = not at all.
+    /// Moves a key from expiry `old` to `new`; `None` means not indexed.
     fn note(&mut self, slot: u16, hash: u64, old: Option<i64>, new: Option<i64>) {
         let hashes = self.slots.entry(slot).or_default();
         let (before, first) = (hashes.len(), nearest(hashes));
@@ -79,13 +77,13 @@ impl TimedHashes {
         }
     }
 
-    /// The record of the hash with the nearest time, if that is up.
+    /// Returns the earliest record if it is due.
     fn first_due(&self, now_ms: i64) -> Option<Record> {
         let (_, slot) = self.order.first().filter(|(time, _)| *time <= now_ms)?;
         self.slots.get(slot)?.get(0)
     }
 
-    /// Takes those of some slots out.
+    /// Removes and returns the records of `slots`.
     pub(super) fn take(&mut self, slots: Range<u16>) -> Self {
         let mut taken = TimedHashes::default();
         let held: Vec<u16> = self.slots.range(slots).map(|(slot, _)| *slot).collect();
@@ -98,7 +96,7 @@ impl TimedHashes {
         taken
     }
 
-    /// Takes in those of slots that have none here.
+    /// Adds the records of `other`, whose slots must be empty here.
     pub(super) fn absorb(&mut self, others: Self) {
         for (slot, hashes) in others.slots {
             self.put(slot, hashes);
@@ -122,7 +120,7 @@ fn nearest(hashes: &Tree<Record>) -> Option<i64> {
     hashes.get(0).map(|(time, _)| time)
 }
 
-/// What may have times in an entry.
+/// Returns the hash that stores an entry's field TTLs, if any.
 fn fields_of(entry: &mut Entry) -> Option<&mut Hash> {
     match entry.kind() {
         Kind::Hash => entry.hash_mut(),
@@ -131,7 +129,7 @@ fn fields_of(entry: &mut Entry) -> Option<&mut Hash> {
     }
 }
 
-/// The time under which an entry is noted.
+/// Returns the expiry under which an entry is indexed.
 fn noted(entry: &Entry) -> Option<i64> {
     match entry.lend() {
         ValueRef::Hash(hash) => hash.noted(),
@@ -140,7 +138,7 @@ fn noted(entry: &Entry) -> Option<i64> {
     }
 }
 
-/// A value is about to become that of a key: whether the key must be noted then.
+/// Resets the index state of a value that is about to be inserted. Returns whether it needs indexing.
 pub(super) fn arrives(value: &mut Value) -> bool {
     let hash = match value {
         Value::Hash(hash) => Some(hash),
@@ -150,29 +148,29 @@ pub(super) fn arrives(value: &mut Value) -> bool {
     let Some(hash) = hash else {
         return false;
     };
-    // What it was known by elsewhere.
+    // The value may have been indexed under another key.
     hash.replace_noted(None);
     hash.nearest_time().is_some()
 }
 
 impl Db {
-    /// Number of hashes and sets with fields or members that have times to live.
+    /// Returns the number of hashes and sets with field TTLs.
     pub fn timed_keys(&self) -> usize {
         self.timed.len
     }
 
-    /// The times of the fields of a hash may have changed. Those who are given more and more time keep their record: when its time
-    /// comes, one look puts it right.
+    /// Updates the index after a key's field TTLs may have changed. Extending a TTL leaves the record in place; it is
+    /// corrected when it comes due.
     pub fn note_times(&mut self, key: &[u8]) {
         self.note_unless(key, |noted, time| noted <= time);
     }
 
-    /// As [`Db::note_times`], by the nearest time itself.
+    /// Indexes a key at exactly its earliest field expiry.
     fn note_nearest(&mut self, key: &[u8]) {
         self.note_unless(key, |noted, time| noted == time);
     }
 
-    /// Notes the nearest time of a hash unless the one that is noted will do.
+    /// Indexes a key at its earliest field expiry, unless `can_keep` accepts the current record.
     fn note_unless(&mut self, key: &[u8], will_do: impl Fn(i64, i64) -> bool) {
         let hash = self.tables.hash(key);
         let slot = self.tables.slot_in(hash).unwrap_or(0);
@@ -196,8 +194,8 @@ impl Db {
         }
     }
 
-    /// Takes those of these fields out whose time is up, so that whoever follows the journal hears of it before anything else
-    /// happens to them. Comes before commands that ask for single fields.
+    /// Removes any of `fields` that have expired, so that the journal records the expiry before later changes to them.
+    /// Call before commands that access individual fields.
     #[inline]
     pub fn settle_fields<'f>(&mut self, key: &[u8], fields: impl Iterator<Item = &'f [u8]>) {
         if self.may_expire_fields() {
@@ -209,15 +207,15 @@ impl Db {
         }
     }
 
-    /// Takes fields of a hash, or members of a set, out whose time is up: all of them, unless they are very many.
+    /// Removes a key's expired fields, up to a fixed limit.
     pub fn settle_due(&mut self, key: &[u8]) {
         if self.may_expire_fields() {
             self.expire_of(key, |hash, out| hash.take_due(AT_ONCE, out));
         }
     }
 
-    /// Takes up to about `most` fields whose time is up out of the hash that is due first; returns how many, 0 if its fields have
-    /// been given more time. None if no hash is due, or a snapshot has yet to save it.
+    /// Removes up to about `limit` expired fields from the key that is due first. Returns their count, which is 0 if
+    /// their TTLs were extended, or `None` if no key is due or a snapshot has yet to save it.
     pub fn expire_fields(&mut self, most: usize) -> Option<usize> {
         let record @ (time, hash) = self.timed.first_due(self.now_ms)?;
         let is_it =
@@ -233,7 +231,7 @@ impl Db {
         self.expires() > 0 || !self.timed.is_empty()
     }
 
-    /// Whether any field is over that may be taken out; most often none is.
+    /// Returns whether any field may be due for removal. Usually none is.
     #[inline]
     fn may_expire_fields(&self) -> bool {
         let is_due = |time| time <= self.now_ms;
@@ -242,17 +240,19 @@ impl Db {
             && self.nearest_field_time().is_some_and(is_due)
     }
 
-    /// From this Unix time on, in milliseconds, [`Db::expire_fields`] has something to do: no field has a nearer time.
+    /// Returns a lower bound on all field expiries, as Unix time in milliseconds. [`Db::expire_fields`] has work from
+    /// then on.
     pub fn nearest_field_time(&self) -> Option<i64> {
         self.timed.order.first().map(|(time, _)| *time)
     }
 
-    /// Fields that were taken out because their time was up, since the last call.
+    /// Returns the fields that have expired since the last call.
     pub fn drain_expired_fields(&mut self) -> Vec<ExpiredFields> {
         mem::take(&mut self.expired_fields)
     }
 
-    /// Lets `take` take fields out of a hash whose time is up; returns how many. None while a snapshot has yet to save the hash.
+    /// Removes expired fields with `take` and returns their count. Removes nothing while a snapshot has yet to save the
+    /// key.
     fn expire_of(&mut self, key: &[u8], take: impl FnOnce(&mut Hash, &mut Vec<Vec<u8>>)) -> usize {
         let hash = self.settle(key);
         let now_ms = self.now_ms;
@@ -282,7 +282,7 @@ impl Db {
         if were_last {
             self.delete(key);
         } else if !has_more {
-            // Until then it keeps its record and stays the first, while its fields are in the cache.
+            // While more fields are due, the key stays first in the index, so it is finished while still in cache.
             self.note_nearest(key);
         }
         self.expired_fields.push(ExpiredFields {
@@ -298,7 +298,7 @@ impl Db {
         fields_of(self.tables.get_mut_hashed(hash, key)?)
     }
 
-    /// A key is about to get another value.
+    /// Removes a key from the index before its value is replaced.
     #[inline]
     pub(super) fn forget_times(&mut self, hash: u64, key: &[u8]) {
         if !self.timed.is_empty()
@@ -310,7 +310,7 @@ impl Db {
         }
     }
 
-    /// A key has left the tables.
+    /// Updates the index and the no-evict count for a removed entry.
     pub(super) fn forget_entry(&mut self, entry: &Entry) {
         self.kept -= isize::from(entry.is_kept());
         if let Some(time) = noted(entry) {

@@ -1,25 +1,25 @@
-//! Keys that somebody waits for.
+//! Tracks the keys that blocked clients wait for, and signals them as ready.
 
 use std::mem;
 
 use super::Db;
 
-/// Who waits for a key.
+/// Waiter counts for one key.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Waiting {
-    /// How many wait for it to be made or changed.
+    /// Clients waiting for the key to be created or modified.
     count: usize,
-    /// How many of them wait for it to go as well.
+    /// How many of those clients also wake when it is deleted.
     for_loss: usize,
 }
 
 impl Db {
-    /// Somebody waits for `key` to be made; every [`Db::wait_for`] is undone by one [`Db::wait_no_more`].
+    /// Registers a waiter for `key`. Pair each call with [`Db::remove_waiter`].
     pub fn wait_for(&mut self, key: &[u8]) {
         self.waiting.entry(key.to_vec()).or_default().count += 1;
     }
 
-    /// See [`Db::wait_for`].
+    /// Undoes one [`Db::add_waiter`].
     pub fn wait_no_more(&mut self, key: &[u8]) {
         if let Some(waiting) = self.waiting.get_mut(key) {
             waiting.count -= 1;
@@ -29,32 +29,31 @@ impl Db {
         }
     }
 
-    /// One of those who wait for `key` wants to know as well when it goes; undone by [`Db::bear_loss`], which comes before
-    /// [`Db::wait_no_more`].
+    /// Makes an existing waiter also wake when `key` is deleted. Undo with [`Db::remove_delete_waiter`] before
+    /// [`Db::remove_waiter`].
     pub fn wait_for_loss(&mut self, key: &[u8]) {
         self.waiting.entry(key.to_vec()).or_default().for_loss += 1;
     }
 
-    /// See [`Db::wait_for_loss`].
+    /// Undoes one [`Db::add_delete_waiter`].
     pub fn bear_loss(&mut self, key: &[u8]) {
         if let Some(waiting) = self.waiting.get_mut(key) {
             waiting.for_loss -= 1;
         }
     }
 
-    /// Whether anybody wants to know when `key` goes.
     pub fn would_miss(&self, key: &[u8]) -> bool {
         let waiting = self.waiting.get(key);
         waiting.is_some_and(|waiting| waiting.for_loss > 0)
     }
 
-    /// Keys that somebody waits for and that were made since the last call, in the order of their making; those that have
-    /// gone too, where somebody wants to know.
+    /// Returns the keys signalled as ready since the last call, in order. Includes deleted keys that have delete
+    /// waiters.
     pub fn drain_ready(&mut self) -> Vec<Vec<u8>> {
         mem::take(&mut self.ready)
     }
 
-    /// What `key` holds has changed so that whoever waits for it may have what he wants.
+    /// Signals that `key` changed in a way that may unblock its waiters.
     #[inline]
     pub fn announce_change(&mut self, key: &[u8]) {
         self.announce(key);
@@ -67,7 +66,7 @@ impl Db {
         }
     }
 
-    /// As [`Db::announce`], of a key that was not there.
+    /// Like [`Db::signal_ready`], for a newly created key.
     #[inline]
     pub(super) fn announce_new(&mut self, key: &[u8]) {
         if self.tells_made {
@@ -76,7 +75,7 @@ impl Db {
         self.announce(key);
     }
 
-    /// Keys that were made since the last call, if [`crate::Databases::set_tells_made`] wants them to be told of.
+    /// Returns the keys created since the last call, if enabled by [`crate::Databases::set_tracks_created`].
     pub fn drain_made(&mut self) -> Vec<Vec<u8>> {
         mem::take(&mut self.made)
     }
@@ -88,14 +87,14 @@ impl Db {
         }
     }
 
-    /// Many keys have gone.
+    /// Signals all delete waiters after a bulk removal.
     pub(super) fn announce_losses(&mut self) {
         let keys = self.waiting.iter();
         let keys = keys.filter(|(_, waiting)| waiting.for_loss > 0);
         self.ready.extend(keys.map(|(key, _)| key.clone()));
     }
 
-    /// Whoever waits is told of the keys that are there now, and of those that may have gone.
+    /// Signals all waiters whose key exists, and all delete waiters.
     pub(super) fn announce_all(&mut self) {
         let keys = self.waiting.iter();
         let keys =

@@ -1,13 +1,13 @@
-//! A snapshot of a database that goes on changing.
+//! Forkless point-in-time snapshots of a database that keeps changing.
 //!
-//! Every entry carries one bit, its generation. While no snapshot is taken all entries are of the same generation. A walk
-//! begins by making the other one the newest: from then on the entries of the old generation are those that existed at that
-//! moment and were not saved yet. The walk saves them bucket by bucket; whoever is about to change or remove one saves it
-//! first; new entries are of the newest generation and so no part of the snapshot. When the walk has been everywhere, all
-//! entries are of one generation again. Nothing is copied but what is saved.
+//! Every entry has a generation bit, which is the same for all entries while no snapshot is running. A snapshot walk
+//! starts by flipping the database's current generation, so entries with the old bit are those that still need saving.
+//! The walk saves them bucket by bucket, and a write to an unsaved entry saves it first. New entries get the current
+//! generation and are skipped. When the walk ends, all bits are equal again. Nothing is copied except the serialized
+//! output.
 //!
-//! A long value is saved in parts, between which others have their turn. Until it is saved whole nobody may change it
-//! ([`Db::must_wait`]); whoever removes it, or empties the database, leaves it to the walk.
+//! A large value is saved incrementally, with commands running in between. Writes to it wait until it is fully saved
+//! ([`Db::must_wait`]). If it is deleted or the database is flushed, the walk takes ownership of it.
 
 mod leaving;
 
@@ -20,10 +20,10 @@ use crate::access::Access;
 use crate::entry::{Entry, SAVED};
 use crate::tables::Tables;
 
-/// How keys are written into a snapshot.
+/// Serializes keys for a snapshot.
 pub trait Form: Debug + Send {
-    /// Appends a key, or goes on with it, until about as much is done as `work` says, which is counted down in bytes looked
-    /// at; at least a little. True once the key is there whole.
+    /// Starts or resumes writing a key, subtracting the bytes processed from `budget` until it runs out. Always makes
+    /// progress. Returns `true` once the key is complete.
     fn write(
         &mut self,
         entry: Stored<'_>,
@@ -33,71 +33,71 @@ pub trait Form: Debug + Send {
     ) -> bool;
 }
 
-/// How far a key has been written.
+/// Resume point within a partially written key.
 #[derive(Debug, Clone, Default)]
 pub struct Position {
-    /// Whether everything before the value is there.
+    /// Whether everything before the value has been written.
     pub(crate) is_begun: bool,
-    /// The node, bucket or rank that is being written, ...
+    /// The node, bucket or rank being written.
     pub(crate) unit: u64,
-    /// ... the strings of it that are there, ...
+    /// Strings of the current unit already written.
     pub(crate) skip: usize,
-    /// ... and bytes of the next one that are.
+    /// Bytes of the current string already written.
     pub(crate) offset: usize,
-    /// That string, if it was made for the file.
+    /// The current string, if it is a listpack built only for serialization.
     pub(crate) made: Option<crate::Listpack>,
-    /// The entry of a stream after which a list of them goes on.
+    /// The stream ID after which a list of entries resumes.
     pub(crate) after: Option<crate::stream::Id>,
-    /// The path of a path hash that is being written, ...
+    /// The current path of a path hash.
     pub(crate) path: Vec<u8>,
-    /// ... and whether its fields have begun.
+    /// Whether the current path's header has been written.
     pub(crate) is_inside: bool,
 }
 
-/// What is saved in one go, bytes looked at; a longer value is saved in parts.
+/// Budget in bytes for saving one value at once; larger values are saved incrementally.
 const ONE_GO: usize = 64 << 10;
-/// What is saved for others between two turns of the walk, bytes looked at.
+/// Budget in bytes for saves triggered by writes between two steps of the walk.
 const EFFORT_MAX: usize = 512 << 10;
 
-/// See the module.
+/// The state of a running snapshot of one database.
 #[derive(Debug)]
 pub(super) struct Walk {
     form: Box<dyn Form>,
     pass: Pass,
     cursor: u64,
-    /// Nobody wants the snapshot any more; the bits must become equal all the same.
+    /// The snapshot was cancelled. The walk continues only to make the generation bits equal.
     is_discarding: bool,
-    /// Ends within the current value, if there is one.
+    /// Serialized output. Ends inside the `current` value, if there is one.
     saved: Vec<u8>,
-    /// Saved while the current value was under way, which it follows.
+    /// Output for other keys, held back until the `current` value is complete.
     behind: Vec<u8>,
     current: Option<Current>,
-    /// Long values that somebody wants to change.
+    /// Keys of large values to save next; writers may be waiting for them.
     wanted: VecDeque<Vec<u8>>,
-    /// Long values that were removed before they were saved.
+    /// Large values that were removed before they were saved.
     aside: VecDeque<Entry>,
-    /// What the database, or a slot of it, held when it was emptied: everything old of the slots that have a table here is here.
+    /// Tables flushed during the walk. If a slot has a table here, all its unsaved entries are in it.
     detached: Option<Tables<Entry>>,
-    /// Long values that were saved after they were removed.
+    /// Removed large values that have been saved and can be freed.
     done: Vec<Entry>,
-    /// Bytes looked at for others since the walk had its turn.
+    /// Bytes processed on behalf of writers since the last step of the walk.
     effort: usize,
-    /// Saved bytes that nobody has taken at which whoever would change an unsaved key waits.
+    /// Buffered output size in bytes above which writes to unsaved keys wait.
     limit: usize,
-    /// The number of the database when the walk began.
+    /// The database's index when the walk started.
     number: usize,
 }
 
-/// A long value that is being saved in parts.
+/// A large value that is being saved incrementally.
 #[derive(Debug)]
 struct Current {
     key: Vec<u8>,
     at: Position,
-    /// Where it was removed meanwhile; else it is in the table.
+    /// The entry, if it has since been removed from the table.
     entry: Option<Entry>,
 }
 
-/// Where the walk goes: everywhere in the database, then everywhere in what it held when it was emptied.
+/// The phase of the walk: live tables first, then flushed ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pass {
     Database,
@@ -108,13 +108,13 @@ enum Pass {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Visit {
     Saved,
-    /// It is long, and has become the current one.
+    /// The value is large and is now being saved incrementally.
     Begun,
-    /// It is long, and another one is the current one.
+    /// The value is large, and another large value is in progress.
     Postponed,
 }
 
-/// What the entries of a walk are compared with and read by.
+/// Database state needed to check and serialize entries.
 #[derive(Debug, Clone, Copy)]
 struct WalkContext {
     generation: u32,
@@ -166,7 +166,7 @@ impl Walk {
         current.is_some_and(|current| current.entry.is_none() && current.key == key)
     }
 
-    /// Saves an entry of the old generation that is not the current one, if it is not long.
+    /// Saves an unsaved entry, or as much as the budget allows. Must not be called for the `current` value.
     fn visit(&mut self, entry: &mut Entry, context: WalkContext, work: &mut usize) -> Visit {
         if entry.generation() == context.generation {
             return Visit::Saved;
@@ -196,7 +196,7 @@ impl Walk {
         Visit::Begun
     }
 
-    /// As [`Walk::visit`] of whatever a bucket holds.
+    /// Visits an entry found by the bucket scan, and queues it if it is postponed.
     fn pass(&mut self, entry: &mut Entry, context: WalkContext, work: &mut usize) {
         let mut most = ONE_GO;
         if entry.generation() != context.generation
@@ -214,7 +214,7 @@ impl Walk {
         }
     }
 
-    /// Saves an entry that must be saved here and now, however long it is.
+    /// Saves an entry immediately, regardless of its size.
     fn save_whole(&mut self, entry: &mut Entry, context: WalkContext) {
         let mut work = usize::MAX;
         if !self.is_current(entry.key()) {
@@ -230,7 +230,7 @@ impl Walk {
         self.effort = self.effort.saturating_add(usize::MAX - work);
     }
 
-    /// Whether whoever wants to change the entry must wait until it is saved.
+    /// Tries to save an entry before a write. Returns whether the writer must wait.
     fn holds(&mut self, entry: &mut Entry, context: WalkContext) -> bool {
         if entry.generation() == context.generation || self.is_discarding {
             return false;
@@ -252,7 +252,7 @@ impl Walk {
         visit != Visit::Saved
     }
 
-    /// An entry has left the table.
+    /// Takes ownership of a removed entry and saves it if needed.
     fn take_over(&mut self, mut entry: Entry, context: WalkContext) {
         if entry.generation() == context.generation || self.is_discarding {
             return;
@@ -270,7 +270,7 @@ impl Walk {
         }
     }
 
-    /// The database is empty; what it held is kept here, but for what is known to be new.
+    /// Takes ownership of the tables of a flushed database. Returns those that the snapshot does not need.
     fn detach(&mut self, tables: Tables<Entry>) -> Option<Tables<Entry>> {
         if self.is_discarding {
             self.pass = Pass::Over;
@@ -288,7 +288,7 @@ impl Walk {
         }
     }
 
-    /// A little more of the walk.
+    /// Performs one step of the walk.
     fn advance(&mut self, tables: &mut Tables<Entry>, context: WalkContext, work: &mut usize) {
         if self.current.is_some() {
             self.go_on(tables, context, work);
@@ -331,7 +331,7 @@ impl Walk {
         }
     }
 
-    /// Goes on with the current value.
+    /// Continues saving the `current` value.
     fn go_on(&mut self, tables: &mut Tables<Entry>, context: WalkContext, work: &mut usize) {
         let Some(mut current) = self.current.take() else {
             return;
@@ -357,7 +357,7 @@ impl Walk {
     }
 }
 
-/// The entry of a key of which something old may be unsaved.
+/// Finds the possibly unsaved entry for `key`, preferring the detached tables.
 fn holder<'a>(
     tables: &'a mut Tables<Entry>,
     detached: &'a mut Option<Tables<Entry>>,
@@ -371,11 +371,11 @@ fn holder<'a>(
 }
 
 impl Db {
-    /// The keys that exist now are the snapshot; `form` writes each of them once. The database is known as `number` until the
-    /// end, wherever it stands then. While more than `limit` bytes wait to be taken, whoever would change an unsaved key waits.
+    /// Starts a snapshot of the current keys; `encoder` writes each once. The snapshot keeps `db_index` even if the
+    /// database is swapped. Writes to unsaved keys wait while more than `limit` bytes of output are buffered.
     ///
     /// # Panics
-    /// If a walk is under way.
+    /// If a snapshot is already running.
     pub fn begin_walk(&mut self, number: usize, form: Box<dyn Form>, limit: usize) {
         assert!(self.walk.is_none(), "one walk at a time");
         self.generation ^= SAVED;
@@ -387,13 +387,13 @@ impl Db {
         self.walk = Some(Box::new(walk));
     }
 
-    /// The number by which the walk knows the database; none without a walk.
+    /// Returns the database index recorded by the running snapshot, if any.
     pub fn walk_number(&self) -> Option<usize> {
         self.walk.as_ref().map(|walk| walk.number)
     }
 
-    /// Goes on with the walk until about so much is done as `work` says, in bytes looked at, or a long value is whole.
-    /// True once everything is saved, and without a walk.
+    /// Advances the snapshot by about `budget` bytes, or until a large value is finished. Returns `true` if everything
+    /// is saved or no snapshot is running.
     pub fn walk_some(&mut self, mut work: usize) -> bool {
         let context = self.context();
         let Some(walk) = &mut self.walk else {
@@ -409,7 +409,7 @@ impl Db {
         walk.is_whole()
     }
 
-    /// What was saved since the last call; it may end within a value, see [`Db::is_inside_value`].
+    /// Takes the buffered output. It may end inside a value; see [`Db::is_inside_value`].
     pub fn take_saved(&mut self) -> Vec<u8> {
         let Some(walk) = &mut self.walk else {
             return Vec::new();
@@ -418,30 +418,30 @@ impl Db {
         mem::take(&mut walk.saved)
     }
 
-    /// Whether something waits to be taken.
+    /// Returns whether there is buffered output.
     pub fn has_saved(&self) -> bool {
         self.walk
             .as_ref()
             .is_some_and(|walk| !walk.saved.is_empty())
     }
 
-    /// Whether what was saved so far ends within a value, so that nothing but its rest may follow.
+    /// Returns whether the output ends inside a value, in which case only the rest of that value may follow.
     pub fn is_inside_value(&self) -> bool {
         let walk = self.walk.as_ref();
         walk.is_some_and(|walk| walk.current.is_some())
     }
 
-    /// Whether everything is saved; so it is without a walk.
+    /// Returns `true` if everything is saved or no snapshot is running.
     pub fn walk_is_over(&self) -> bool {
         self.walk.as_ref().is_none_or(|walk| walk.is_whole())
     }
 
-    /// Whether somebody waits for a long value to be saved.
+    /// Returns whether a large value is in progress or queued, so writers may be waiting.
     pub fn walk_is_urgent(&self) -> bool {
         self.walk.as_ref().is_some_and(|walk| walk.is_urgent())
     }
 
-    /// Whether writers are halfway to the limits at which they wait for the walk, or may be waiting for a long value.
+    /// Returns whether writers are halfway to a backpressure limit, or may be waiting for a large value.
     pub fn walk_is_overdue(&self) -> bool {
         self.walk.as_ref().is_some_and(|walk| {
             let saved = walk.saved.len() + walk.behind.len();
@@ -449,8 +449,8 @@ impl Db {
         })
     }
 
-    /// Whether whoever wants to change `key` must wait until the walk has saved it. Asked before a command runs; a change
-    /// that did not ask is made to save the key first, however long that takes.
+    /// Returns whether a write to `key` must wait until the snapshot has saved it. Call before running a command; a
+    /// write that skips this check saves the key synchronously, however long that takes.
     pub fn must_wait(&mut self, key: &[u8]) -> bool {
         let context = self.context();
         let Some(walk) = &mut self.walk else {
@@ -460,7 +460,7 @@ impl Db {
         entry.is_some_and(|entry| walk.holds(entry, context))
     }
 
-    /// Nobody wants the snapshot any more. The walk has to go on to its end, but saves nothing.
+    /// Cancels the snapshot. The walk must still run to completion, but produces no output.
     pub fn discard_walk(&mut self) {
         let Some(walk) = &mut self.walk else { return };
         walk.is_discarding = true;
@@ -471,14 +471,14 @@ impl Db {
         let entries = current.and_then(|current| current.entry);
         walk.done
             .extend(entries.into_iter().chain(walk.aside.drain(..)));
-        // What was passed over as long stands behind the cursor. What is detached will not be seen again.
+        // Restart the scan, because the cursor has already passed postponed large values. Detached tables need no scan.
         (walk.pass, walk.cursor) = (Pass::Database, 0);
     }
 
-    /// The walk has been everywhere and everything saved was taken. Hands out what was removed meanwhile.
+    /// Ends a completed snapshot whose output has been taken. Returns the data removed while it ran.
     ///
     /// # Panics
-    /// If it has not: the entries would be of two generations.
+    /// If the walk is incomplete, which would leave mixed generation bits.
     pub fn end_walk(&mut self) -> Removed {
         let Some(walk) = self.walk.take() else {
             return Removed::default();

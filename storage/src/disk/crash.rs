@@ -1,4 +1,4 @@
-//! A model of a disk for tests: what was not synced is lost when the power fails, or kept, at random.
+//! A simulated disk for tests. On power loss, unsynced data is randomly kept or lost.
 
 use std::collections::BTreeMap;
 use std::io::{self, Cursor, ErrorKind};
@@ -8,21 +8,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::{Disk, DiskDir, DiskFile};
 use crate::Rng;
 
-/// Bytes that reach the platter together or not at all.
+/// The unit of atomic writes, in bytes.
 const SECTOR: usize = 512;
 
-/// See the module. Clones are the same disk.
+/// An in-memory disk with fault injection. Clones share the same state.
 #[derive(Debug, Clone, Default)]
 pub struct CrashDisk(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
     files: Vec<Content>,
-    /// Names as programs see them.
+    /// Currently visible directory entries.
     names: BTreeMap<PathBuf, usize>,
-    /// Names that a crash cannot take back.
+    /// Directory entries that survive a crash.
     durable_names: BTreeMap<PathBuf, usize>,
-    /// Bytes that may still be written until the disk is full.
+    /// Bytes left until the disk is full; `None` means unlimited.
     room: Option<u64>,
     /// Whether syncing fails.
     sync_fails: bool,
@@ -49,8 +49,7 @@ pub struct CrashFile {
 }
 
 impl CrashDisk {
-    /// What a machine finds that starts after the power failed: of every un-synced sector and name, chance decides whether
-    /// it is there.
+    /// Returns the disk as found after a power loss. Each unsynced sector and directory entry survives at random.
     pub fn after_power_loss(&self, rng: &mut Rng) -> CrashDisk {
         let state = self.lock();
         let mut names = state.durable_names.clone();
@@ -74,12 +73,12 @@ impl CrashDisk {
         })))
     }
 
-    /// From now on the disk takes so many bytes; none = as many as one likes.
+    /// Limits the bytes that can still be written; `None` means unlimited.
     pub fn set_room(&self, bytes: Option<u64>) {
         self.lock().room = bytes;
     }
 
-    /// From now on syncing fails, or works again.
+    /// Sets whether fsync fails.
     pub fn set_sync_fails(&self, fails: bool) {
         self.lock().sync_fails = fails;
     }

@@ -1,8 +1,7 @@
-//! The file operations that durability rests on, behind one interface: the real disk, and a model of one that forgets
-//! whatever was not synced.
+//! An interface for the file operations that durability depends on, with a real and a simulated implementation.
 //!
-//! A name is durable once its directory is synced, bytes once their file is. Everything above this module is tested
-//! against [`CrashDisk`], which forgets the rest.
+//! A directory entry is durable once its directory is fsynced, and data once its file is. Code built on this module is
+//! tested against [`CrashDisk`], which may lose anything else.
 
 mod crash;
 mod real;
@@ -15,55 +14,52 @@ use std::path::Path;
 pub use crash::CrashDisk;
 pub use real::RealDisk;
 
-/// Makes the name `path` durable on the real disk: that of a file or directory that was made, renamed or removed.
+/// Fsyncs the parent directory of `path`, making its creation, rename or removal durable.
 ///
 /// # Errors
-/// The disk fails, or the directory is gone.
+/// On an I/O error, or if the directory no longer exists.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     RealDisk.open_dir(parent(path))?.sync_names()
 }
 
-/// The directory in which `path` is a name.
+/// Returns the directory that contains `path`.
 pub fn parent(path: &Path) -> &Path {
     let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
 }
 
-/// A disk.
+/// A file system.
 pub trait Disk: Debug + Clone {
-    /// A file of it, open for writing at its end.
+    /// A file open for appending.
     type File: DiskFile;
-    /// A file of it, open for reading from its start.
+    /// A file open for reading.
     type Reader: io::Read;
-    /// A directory of it.
     type Dir: DiskDir;
 
-    /// A new, empty file; one of that name is replaced.
+    /// Creates an empty file, replacing any existing one.
     fn create(&self, path: &Path) -> io::Result<Self::File>;
-    /// The file at `path`, to go on writing at its end.
+    /// Opens a file for appending.
     fn append(&self, path: &Path) -> io::Result<Self::File>;
-    /// The file at `path`.
+    /// Opens a file for reading.
     fn read(&self, path: &Path) -> io::Result<Self::Reader>;
-    /// Bytes of the file at `path`.
+    /// Returns a file's size in bytes.
     fn length(&self, path: &Path) -> io::Result<u64>;
-    /// Cuts the file at `path` to its first `length` bytes, durably.
+    /// Truncates a file to `length` bytes and fsyncs it.
     fn truncate(&self, path: &Path, length: u64) -> io::Result<()>;
-    /// Gives a file another name, in place of the file that has it.
+    /// Renames a file, replacing the destination.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Whether there is a file at `path`.
     fn exists(&self, path: &Path) -> bool;
-    /// Makes a directory if there is none.
+    /// Creates a directory unless it exists.
     fn make_dir(&self, path: &Path) -> io::Result<()>;
-    /// The directory at `path`. Opened before anything in it is changed: afterwards nothing but a disk that fails may keep the
-    /// change from being made durable.
+    /// Opens a directory for fsync. Call before changing it, so that only a disk failure can keep the change from
+    /// becoming durable.
     fn open_dir(&self, path: &Path) -> io::Result<Self::Dir>;
 }
 
 /// An open directory.
 pub trait DiskDir: Debug {
-    /// Makes the names in it durable.
+    /// Fsyncs the directory.
     fn sync_names(&self) -> io::Result<()>;
 }
 
@@ -73,6 +69,6 @@ pub trait DiskFile: Debug + Send + Sync {
     fn write_all(&self, bytes: &[u8]) -> io::Result<()>;
     /// Makes everything written so far durable.
     fn sync(&self) -> io::Result<()>;
-    /// Cuts the file to its first `length` bytes, to take back a write that failed half-way.
+    /// Truncates the file to `length` bytes, to undo a partial write.
     fn cut(&self, length: u64) -> io::Result<()>;
 }

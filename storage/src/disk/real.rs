@@ -1,4 +1,4 @@
-//! The disk of this machine.
+//! The [`Disk`] implementation for the real file system.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, Seek, SeekFrom, Write};
@@ -10,7 +10,7 @@ use super::{Disk, DiskDir, DiskFile};
 /// Bytes read at a time.
 const READ_BUFFER: usize = 1 << 18;
 
-/// See the module.
+/// The host's file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 

@@ -1,30 +1,30 @@
-//! Descriptors kept for files: clients may take all others, and the node goes on writing.
+//! File descriptors reserved for persistence, so that the node can keep writing when clients use all the rest.
 //!
-//! One that is kept is given up for a file that is to be opened when there is no other, and is taken again before the next
-//! client gets one.
+//! A spare descriptor is released when an open fails for lack of one. The reserve is refilled before the next client is
+//! accepted.
 
 use std::fs::File;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// How many are kept: more than a rewrite, a snapshot, and the state of a cluster that is written anew open at a time.
+/// Size of the reserve: more than an AOF rewrite, a snapshot and a metadata store compaction need at once.
 pub const SPARE: usize = 16;
 
-/// As Linux, the BSDs and macOS number them: the process, or the system, has as many files open as it may.
+/// EMFILE and ENFILE on Linux, the BSDs and macOS.
 const OUT_OF_FILES: [i32; 2] = [24, 23];
 
 static KEPT: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// Whether a file could not be opened because too many are open. It says nothing about the disk.
+/// Returns whether the error means that file descriptors are exhausted, which is not a disk failure.
 pub fn is_out_of_files(error: &io::Error) -> bool {
     let code = error.raw_os_error();
     code.is_some_and(|code| OUT_OF_FILES.contains(&code))
 }
 
-/// What `open` returns. Where it has no descriptor it is called again with one that was kept, as long as there are some.
+/// Calls `open`. While it fails for lack of descriptors, releases a spare one and retries.
 ///
 /// # Errors
-/// Those of `open`.
+/// The last error from `open`.
 pub fn open<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     loop {
         match open() {
@@ -34,18 +34,18 @@ pub fn open<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// Gives up one that is kept; false if there is none.
+/// Closes one spare descriptor. Returns `false` if none is left.
 pub fn give_one_up() -> bool {
     kept().pop().is_some()
 }
 
-/// Takes as many as are missing. False if there are not so many: then nobody else may have one.
+/// Refills the reserve. Returns `false` if descriptors ran out, in which case none may be given to a client.
 pub fn keep() -> bool {
     let mut kept = kept();
     while kept.len() < SPARE {
         match File::open("/dev/null") {
             Ok(file) => kept.push(file),
-            // Where there is no such file nothing can be kept.
+            // Without `/dev/null`, run without a reserve.
             Err(error) => return !is_out_of_files(&error),
         }
     }

@@ -1,7 +1,7 @@
-//! A table of fields some of which have times to live, and the nearest time of each of its buckets.
+//! A hash table of fields with optional TTLs, plus the earliest expiry of each bucket.
 //!
-//! A pair that is marked in the table has a time, which stands before its value, eight bytes, little endian. So a table
-//! without times becomes one of these as it stands, however large it is.
+//! A marked pair stores its expiry as an 8-byte little-endian prefix of its value. A plain table therefore converts in
+//! O(1).
 
 use std::borrow::Cow;
 
@@ -10,17 +10,17 @@ use super::timed::Entry;
 use crate::table::{self, Table};
 use crate::{Pair, StrRef};
 
-/// See the module.
+/// The table encoding of a hash with field TTLs.
 #[derive(Debug)]
 pub(super) struct Fields {
     table: Table<Pair>,
-    /// By bucket: two bytes a field, where an ordered set of all times would take 27.
+    /// Earliest expiry per bucket. Costs two bytes per field, where an ordered set would cost 27.
     nearest: MinTree,
     /// Unix time in milliseconds at the last look-up.
     pub(super) clock: i64,
 }
 
-/// All fields.
+/// Iterates over all fields, including expired ones.
 #[derive(Debug, Clone)]
 pub struct Iter<'a>(table::Iter<'a, Pair>);
 
@@ -35,7 +35,7 @@ impl<'a> Iterator for Iter<'a> {
 }
 
 impl Fields {
-    /// None of the fields has a time.
+    /// Wraps a table in which no field has a TTL.
     pub(super) fn new(table: Table<Pair>) -> Self {
         Fields {
             table,
@@ -48,12 +48,11 @@ impl Fields {
         &self.table
     }
 
-    /// The nearest time.
     pub(super) fn nearest(&self) -> Option<i64> {
         (self.table.marked() > 0).then(|| self.nearest.min())
     }
 
-    /// How many fields have times up to `now_ms`.
+    /// Counts the fields that have expired at `now_ms`.
     pub(super) fn due(&self, now_ms: i64) -> usize {
         let (mut count, mut from) = (0, 0);
         while let Some(bucket) = self.nearest.find(from, now_ms) {
@@ -67,7 +66,7 @@ impl Fields {
         Iter(self.table.iter())
     }
 
-    /// As [`Table::scan`].
+    /// Like [`Table::scan`], with expiries.
     pub(super) fn scan(&self, cursor: u64, visit: &mut dyn FnMut(Entry<'_>)) -> u64 {
         self.table.scan_marks(cursor, &mut |pair, is_marked| {
             visit(entry(pair, is_marked));
@@ -79,7 +78,7 @@ impl Fields {
         Some(entry(pair, is_marked))
     }
 
-    /// Sets a field with its time; true if it is new.
+    /// Sets a field and its expiry. Returns whether it is new.
     pub(super) fn set(&mut self, field: &[u8], value: &[u8], time: Option<i64>) -> bool {
         let hash = self.table.hash(field);
         let found = self.table.get_marked(hash, field);
@@ -97,7 +96,7 @@ impl Fields {
         old.is_none()
     }
 
-    /// Gives a field another time, if it is there.
+    /// Sets a field's expiry, if the field exists.
     pub(super) fn set_time(&mut self, field: &[u8], time: Option<i64>) {
         let hash = self.table.hash(field);
         let Some((pair, is_marked)) = self.table.get_marked(hash, field) else {
@@ -114,7 +113,7 @@ impl Fields {
         self.note(hash, field, old, time);
     }
 
-    /// Takes a field out; false if it was not there.
+    /// Removes a field. Returns whether it existed.
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
         let hash = self.table.hash(field);
         let Some((pair, is_marked)) = self.table.get_marked(hash, field) else {
@@ -128,7 +127,7 @@ impl Fields {
         true
     }
 
-    /// Takes out up to about `most` fields whose time is up at `now_ms`, those of the earliest times first.
+    /// Removes up to `limit` fields that have expired at `now_ms`, earliest first.
     pub(super) fn take_due(&mut self, now_ms: i64, most: usize, out: &mut Vec<Vec<u8>>) {
         let full = out.len().saturating_add(most);
         while out.len() < full
@@ -147,12 +146,12 @@ impl Fields {
         }
     }
 
-    /// Bytes on the heap, without the pairs.
+    /// Returns heap usage in bytes, excluding the pairs.
     pub(super) fn memory(&self) -> usize {
         size_of::<Self>() + self.table.memory() + self.nearest.memory()
     }
 
-    /// A field has another time than before.
+    /// Updates the mark and the bucket minimum after a field's expiry changed.
     fn note(&mut self, hash: u64, field: &[u8], old: Option<i64>, time: Option<i64>) {
         if old == time {
             return;
@@ -161,7 +160,7 @@ impl Fields {
         self.retime(hash, old, time);
     }
 
-    /// The bucket of `hash` holds the time `new` in place of `old`.
+    /// Updates the minimum of the bucket for `hash` after `old` was replaced by `new`.
     fn retime(&mut self, hash: u64, old: Option<i64>, new: Option<i64>) {
         let bucket = self.table.index(hash);
         let nearest = self.nearest.get(bucket);
@@ -172,7 +171,7 @@ impl Fields {
         }
     }
 
-    /// The table, which had `before` buckets, may have split one or merged two.
+    /// Updates the minima after a bucket split or merge; `before` is the previous bucket count.
     fn follow_table(&mut self, before: usize) {
         let buckets = self.table.buckets();
         if buckets != before {
@@ -191,7 +190,7 @@ impl Fields {
         self.nearest.set(bucket, nearest);
     }
 
-    /// The fields of a bucket that have a time.
+    /// Visits the fields in a bucket that have a TTL.
     fn visit_times(&self, bucket: usize, mut visit: impl FnMut(&[u8], i64)) {
         self.table.visit_bucket(bucket, |pair, _| pair.prefetch());
         self.table.visit_bucket(bucket, |pair, is_marked| {
@@ -204,7 +203,7 @@ impl Fields {
 
 impl Clone for Fields {
     fn clone(&self) -> Self {
-        // The copy finds its pairs by the same hashes, but has no marks, and may have fewer buckets.
+        // The cloned table has the same hash seed, but no marks and possibly fewer buckets.
         let mut copy = Fields::new(self.table.clone());
         copy.clock = self.clock;
         for bucket in 0..self.table.buckets() {
@@ -221,7 +220,7 @@ fn entry(pair: &Pair, is_marked: bool) -> Entry<'_> {
     (StrRef::Bytes(pair.key()), StrRef::Bytes(value), time)
 }
 
-/// The time and the value of a pair.
+/// Splits a pair's stored value into expiry and value.
 fn parts(pair: &Pair, is_marked: bool) -> (Option<i64>, &[u8]) {
     match pair.value().split_first_chunk() {
         Some((time, value)) if is_marked => (Some(i64::from_le_bytes(*time)), value),
@@ -229,7 +228,7 @@ fn parts(pair: &Pair, is_marked: bool) -> (Option<i64>, &[u8]) {
     }
 }
 
-/// A value as its pair holds it.
+/// Prefixes a value with its expiry, if any.
 fn behind(time: Option<i64>, value: &[u8]) -> Cow<'_, [u8]> {
     match time {
         None => Cow::Borrowed(value),

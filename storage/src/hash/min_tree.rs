@@ -1,20 +1,19 @@
-//! A row of times whose minimum is known: each level above the row holds the minima of groups of eight below it.
+//! An 8-ary min segment tree over timestamps: each level holds the minima of groups of eight in the level below.
 
-/// Times of a group: one cache line.
+/// Children per node; eight timestamps fill a cache line.
 const FAN: usize = 8;
 
-/// Stands for no time.
+/// Sentinel for "no expiry".
 pub(super) const NEVER: i64 = i64::MAX;
 
-/// See the module. Places that were never set hold [`NEVER`].
+/// An array of timestamps with fast minimum queries. Unset entries hold [`NEVER`].
 #[derive(Debug, Default)]
 pub(super) struct MinTree {
-    /// The row first; the last level has one time.
+    /// Leaves first; the last level is the single root.
     levels: Vec<Vec<i64>>,
 }
 
 impl MinTree {
-    /// The earliest time.
     pub(super) fn min(&self) -> i64 {
         self.levels.last().map_or(NEVER, |top| top[0])
     }
@@ -43,7 +42,7 @@ impl MinTree {
         }
     }
 
-    /// The first place from `from` on whose time is `limit` or earlier; `limit` is not [`NEVER`].
+    /// Returns the first index from `from` whose time is at most `limit`, which must not be [`NEVER`].
     pub(super) fn find(&self, from: usize, limit: i64) -> Option<usize> {
         let (mut depth, mut place) = (0, from);
         loop {
@@ -60,14 +59,14 @@ impl MinTree {
         }
     }
 
-    /// The places from `used` on hold [`NEVER`]: their memory is given back once they are most.
+    /// Frees the entries from `used` on, which must hold [`NEVER`], once they exceed half of the tree.
     pub(super) fn shrink_to(&mut self, used: usize) {
         if used < self.len() / 2 {
             self.resize(used.max(1));
         }
     }
 
-    /// Bytes on the heap.
+    /// Returns heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
         let times: usize = self.levels.iter().map(Vec::capacity).sum();
         times * size_of::<i64>() + self.levels.capacity() * size_of::<Vec<i64>>()
@@ -77,7 +76,7 @@ impl MinTree {
         self.levels.first().map_or(0, Vec::len)
     }
 
-    /// Adds or drops places that hold [`NEVER`], so no minimum changes.
+    /// Adds or removes [`NEVER`] entries, so no minimum changes.
     fn resize(&mut self, mut len: usize) {
         let min = self.min();
         for depth in 0.. {

@@ -27,7 +27,7 @@ fn all(hash: &Hash) -> Model {
         .collect()
 }
 
-/// Integers, words of all lengths up to `longest`.
+/// Returns a random integer or a string of up to `longest` bytes.
 fn dice(rng: &mut Rng, longest: usize) -> Vec<u8> {
     match rng.below(3) {
         0 => rng.below(200).to_string().into_bytes(),

@@ -1,33 +1,31 @@
-//! A hash that has or had fields with times to live.
+//! The representation of a hash that has, or once had, field TTLs.
 //!
-//! Fields whose time is up at the clock of the last look-up are hidden, but stay until somebody takes them out
-//! ([`Timed::take_due`]): whoever follows the journal must hear of it.
+//! Fields that had expired at the last lookup are hidden but stay until [`TtlHash::remove_expired`], because their
+//! removal must be written to the journal.
 
 use super::fields::{self, Fields};
 use super::triples::{self, Triples};
 use crate::packed::{Form, FormMut, Packed};
 use crate::{Listpack, Pair, Rng, Spread, StrRef, Table, Thresholds};
 
-/// A field, its value, and when its time is up: Unix time in milliseconds, none = it lives as long as the hash.
+/// A field, its value, and its optional expiry as Unix time in milliseconds.
 pub type Entry<'a> = (StrRef<'a>, StrRef<'a>, Option<i64>);
 
-/// See the module.
+/// A packed or table-encoded hash with per-field expiries.
 #[derive(Debug, Clone)]
 pub(super) struct Timed {
     form: Packed<Fields, Triples>,
-    /// See [`crate::Hash::replace_noted`]; or [`UNNOTED`].
+    /// The expiry under which the database has indexed this hash, or [`NOT_INDEXED`].
     noted: i64,
 }
 
-/// No time is so early; an `Option` would take eight bytes more of every hash.
+/// A sentinel, because an `Option` would add eight bytes to every hash.
 const UNNOTED: i64 = i64::MIN;
 
-/// All fields, those whose time is up included.
+/// Iterates over all fields, including expired ones.
 #[derive(Debug, Clone)]
 pub enum Iter<'a> {
-    /// Of a packed form.
     Pack(triples::Iter<'a>),
-    /// Of a table.
     Table(fields::Iter<'a>),
 }
 
@@ -43,7 +41,7 @@ impl<'a> Iterator for Iter<'a> {
 }
 
 impl Timed {
-    /// From fields and values in turn.
+    /// Converts a listpack of alternating fields and values.
     pub(super) fn of_pairs(pairs: &Listpack) -> Self {
         Timed::of(Packed::pack(Triples::of_pairs(pairs)))
     }
@@ -52,7 +50,7 @@ impl Timed {
         Timed::of(Packed::large(Fields::new(table)))
     }
 
-    /// From a listpack of others; see [`Triples::of_listpack`].
+    /// Converts an untrusted listpack; see [`Triples::from_listpack`].
     pub(super) fn of_triples(pack: &Listpack) -> Option<Self> {
         Some(Timed::of(Packed::pack(Triples::of_listpack(pack)?)))
     }
@@ -64,7 +62,7 @@ impl Timed {
         }
     }
 
-    /// Fields with times up to this one are hidden: Unix time in milliseconds.
+    /// Returns the Unix time in milliseconds up to which fields count as expired.
     pub(super) fn clock(&self) -> i64 {
         match self.form.get() {
             Form::Pack(pack) => pack.clock(),
@@ -89,7 +87,7 @@ impl Timed {
         before
     }
 
-    /// Number of fields, those whose time is up included.
+    /// Returns the number of fields, including expired ones.
     pub(super) fn len(&self) -> usize {
         match self.form.get() {
             Form::Pack(pack) => pack.len(),
@@ -97,7 +95,6 @@ impl Timed {
         }
     }
 
-    /// Number of fields whose time is up.
     pub(super) fn due(&self) -> usize {
         match self.form.get() {
             Form::Pack(pack) => pack.due(),
@@ -112,7 +109,7 @@ impl Timed {
         }
     }
 
-    /// Fields, values and times in Redis's format, if they are packed.
+    /// Converts a packed hash to Redis's `listpackex` format.
     pub(super) fn to_listpack(&self) -> Option<Listpack> {
         match self.form.get() {
             Form::Pack(pack) => Some(pack.to_listpack()),
@@ -131,7 +128,7 @@ impl Timed {
         Some(self.table()?.spread(counted))
     }
 
-    /// Bytes on the heap, without the pairs of a table.
+    /// Returns heap usage in bytes, excluding the pairs of a table.
     pub(super) fn memory(&self) -> usize {
         match self.form.get() {
             Form::Pack(pack) => pack.memory(),
@@ -139,7 +136,6 @@ impl Timed {
         }
     }
 
-    /// The nearest time.
     pub(super) fn nearest(&self) -> Option<i64> {
         match self.form.get() {
             Form::Pack(pack) => pack.iter().next()?.2,
@@ -147,7 +143,7 @@ impl Timed {
         }
     }
 
-    /// A field, and whether its time is up.
+    /// Returns a field and whether it has expired.
     fn find(&self, field: &[u8]) -> Option<(Entry<'_>, bool)> {
         match self.form.get() {
             Form::Pack(pack) => pack.get(field),
@@ -158,13 +154,13 @@ impl Timed {
         }
     }
 
-    /// A field whose time is not up.
+    /// Returns a field unless it has expired.
     pub(super) fn get(&self, field: &[u8]) -> Option<Entry<'_>> {
         let (entry, is_over) = self.find(field)?;
         (!is_over).then_some(entry)
     }
 
-    /// Whether a field is there and its time is up.
+    /// Returns whether a field is present but expired.
     pub(super) fn hides(&self, field: &[u8]) -> bool {
         self.find(field).is_some_and(|(_, is_over)| is_over)
     }
@@ -176,7 +172,7 @@ impl Timed {
         }
     }
 
-    /// As [`crate::Hash::scan`], with those whose time is up.
+    /// Like [`crate::Hash::scan`], but includes expired fields.
     pub(super) fn scan(&self, cursor: u64, visit: &mut dyn FnMut(Entry<'_>)) -> u64 {
         match self.form.get() {
             Form::Large(fields) => fields.scan(cursor, visit),
@@ -187,14 +183,14 @@ impl Timed {
         }
     }
 
-    /// See [`crate::Hash::expect`].
+    /// See [`crate::Hash::prepare_insert`].
     pub(super) fn expect(&mut self, fits: bool, rng: &mut Rng) {
         if !fits && matches!(self.form.get(), Form::Pack(_)) {
             self.become_table(rng);
         }
     }
 
-    /// Sets a field, which has no time then; true if it is new.
+    /// Sets a field and clears its TTL. Returns whether it is new.
     pub(super) fn set(
         &mut self,
         field: &[u8],
@@ -210,7 +206,7 @@ impl Timed {
         is_new
     }
 
-    /// Sets a field and leaves its time as it is; true if it is new.
+    /// Sets a field and keeps its TTL. Returns whether it is new.
     pub(super) fn set_value(
         &mut self,
         field: &[u8],
@@ -229,7 +225,7 @@ impl Timed {
         is_new
     }
 
-    /// Gives a field another time, if it is there.
+    /// Sets a field's expiry, if the field exists.
     pub(super) fn set_time(&mut self, field: &[u8], time: Option<i64>) {
         match self.form.get_mut() {
             FormMut::Pack(pack) => pack.set_time(field, time),
@@ -237,7 +233,7 @@ impl Timed {
         }
     }
 
-    /// Takes a field out, whether or not its time is up; false if it was not there.
+    /// Removes a field, expired or not. Returns whether it existed.
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
         match self.form.get_mut() {
             FormMut::Pack(pack) => pack.remove(field),
@@ -245,7 +241,7 @@ impl Timed {
         }
     }
 
-    /// Takes out up to about `most` fields whose time is up.
+    /// Removes up to `limit` expired fields and appends their names to `out`.
     pub(super) fn take_due(&mut self, most: usize, out: &mut Vec<Vec<u8>>) {
         match self.form.get_mut() {
             FormMut::Pack(pack) => pack.take_due(most, out),

@@ -1,4 +1,4 @@
-//! Times to live of fields. Times are Unix time in milliseconds.
+//! Field TTL operations on hashes. Expiries are Unix time in milliseconds.
 
 use super::timed::{Entry, Timed};
 use super::{Hash, Shape, ShapeMut};
@@ -6,8 +6,8 @@ use crate::packed::Packed;
 use crate::{Listpack, Rng, StrRef, Table, Thresholds};
 
 impl Hash {
-    /// A hash from a listpack of fields, values and times, as an RDB file holds one; 0 = no time. None if a field occurs twice,
-    /// lacks one of them, or there is none.
+    /// Builds a hash from an RDB listpack of (field, value, expiry) triples, where 0 means no TTL. Returns `None` if it
+    /// is empty, or a field is duplicated or incomplete.
     pub fn from_triples(pack: Listpack, limits: &Thresholds, rng: &mut Rng) -> Option<Self> {
         if pack.is_empty() {
             return None;
@@ -34,24 +34,24 @@ impl Hash {
         }
     }
 
-    /// Number of fields whose time is up and that were not taken out yet. [`Hash::len`] counts them; nobody else shows them.
+    /// Counts expired fields not yet removed. [`Hash::len`] includes them, but reads hide them.
     #[inline]
     pub fn due(&self) -> usize {
         self.timed().map_or(0, Timed::due)
     }
 
-    /// Number of the others.
+    /// Returns the number of unexpired fields.
     #[inline]
     pub fn living(&self) -> usize {
         self.len() - self.due()
     }
 
-    /// The nearest time of a field; none if no field has one.
+    /// Returns the earliest field expiry, if any.
     pub fn nearest_time(&self) -> Option<i64> {
         self.timed()?.nearest()
     }
 
-    /// When the time of a field is up: `None` = no such field, `Some(None)` = never.
+    /// Returns a field's expiry, `Some(None)` without a TTL, or `None` for a missing field.
     pub fn time(&self, field: &[u8]) -> Option<Option<i64>> {
         match self.timed() {
             Some(timed) => timed.get(field).map(|(_, _, time)| time),
@@ -59,7 +59,7 @@ impl Hash {
         }
     }
 
-    /// Gives a field another time, if it is there. Call [`crate::Db::note_times`] afterwards.
+    /// Sets a field's expiry, if the field exists. Call [`crate::Db::update_field_expiry`] afterwards.
     pub fn set_time(&mut self, field: &[u8], time: Option<i64>) {
         if self.timed().is_none() {
             if time.is_none() || !self.contains(field) {
@@ -72,7 +72,7 @@ impl Hash {
         }
     }
 
-    /// Sets a field and leaves its time as it is; true if it is new.
+    /// Sets a field and keeps its TTL. Returns whether it is new.
     pub fn set_value(
         &mut self,
         field: &[u8],
@@ -87,7 +87,7 @@ impl Hash {
         }
     }
 
-    /// As [`Hash::scan`], with the times, and with the fields whose time is up.
+    /// Like [`Hash::scan`], but includes expiries and expired fields.
     pub fn scan_all(&self, cursor: u64, visit: &mut dyn FnMut(Entry<'_>)) -> u64 {
         match self.timed() {
             Some(timed) => timed.scan(cursor, visit),
@@ -95,41 +95,41 @@ impl Hash {
         }
     }
 
-    /// Whether a field has a time and they are packed.
+    /// Returns whether the hash is packed and has a field with a TTL.
     pub(crate) fn has_triples(&self) -> bool {
         self.timed()
             .is_some_and(|timed| timed.nearest().is_some() && timed.table().is_none())
     }
 
-    /// Then fields, values and times in Redis's format.
+    /// Returns the `listpackex` bytes if [`Hash::has_triples`].
     pub(crate) fn triples(&self) -> Option<Vec<u8>> {
         let timed = self.timed().filter(|_| self.has_triples())?;
         Some(timed.to_listpack()?.as_bytes().to_vec())
     }
 
-    /// It is looked up at this time.
+    /// Sets the time against which fields are checked for expiry.
     pub(crate) fn set_clock(&mut self, now_ms: i64) {
         if let Some(timed) = self.timed_mut() {
             timed.set_clock(now_ms);
         }
     }
 
-    /// The time under which a database has noted the hash is this one now; returns the one before.
+    /// Records the expiry under which the database indexes this hash, and returns the previous one.
     pub(crate) fn replace_noted(&mut self, time: Option<i64>) -> Option<i64> {
         self.timed_mut()?.replace_noted(time)
     }
 
-    /// See [`Hash::replace_noted`].
+    /// Returns the expiry under which the database has indexed this hash.
     pub(crate) fn noted(&self) -> Option<i64> {
         self.timed()?.noted()
     }
 
-    /// Whether a field is there and its time is up.
+    /// Returns whether a field is present but expired.
     pub(crate) fn is_over(&self, field: &[u8]) -> bool {
         self.timed().is_some_and(|timed| timed.hides(field))
     }
 
-    /// Takes out up to about `most` fields whose time is up.
+    /// Removes up to `limit` expired fields and appends their names to `out`.
     pub(crate) fn take_due(&mut self, most: usize, out: &mut Vec<Vec<u8>>) {
         if let Some(timed) = self.timed_mut() {
             timed.take_due(most, out);

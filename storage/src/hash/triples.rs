@@ -1,54 +1,55 @@
-//! Fields, values and times in one block, in the order of Redis's `listpackex` and in fewer bytes.
+//! A packed encoding of (field, value, expiry) triples, ordered like Redis's `listpackex` but smaller.
 //!
 //! ```text
-//! | count u32 | due u32 | those with a time, the earliest first | the others, as they came |
+//! | count u32 | expired u32 | fields with a TTL, earliest first | fields without, in insertion order |
 //!
-//! each    | head | rest of the step, if any | lengths of field and value, unless repeated | field | value |
-//! head    | 1 bit: the step has a rest | its lowest 6 bits | 1 bit: the lengths are those of the field before |
+//! entry   | head | high bits of the delta, if any | field and value lengths, unless repeated | field | value |
+//! head    | 1 bit: high bits follow | low 6 bits of the delta | 1 bit: same lengths as the previous entry |
 //! ```
-//! The step is 0 for no time, else 1 more than the distance from the time before. The times of one hash lie close together, so
-//! most take one to three bytes instead of ten. The first `due` fields are those whose time was up at the last look-up.
+//! The delta is 0 for no TTL, otherwise 1 plus the distance from the previous expiry. Expiries within a hash are
+//! usually close, so most take one to three bytes instead of ten. The first `expired` fields had expired at the last
+//! lookup.
 
 use super::timed::Entry;
 use crate::{Blob, Listpack, StrRef, varint};
 
-/// Elements of a field in Redis's listpack.
+/// Listpack elements per field in Redis's format.
 const WIDTH: usize = 3;
 const COUNT: usize = 0;
 const DUE: usize = 4;
 const FIRST: usize = 8;
 
-/// Parts of a head.
+/// Layout of the head byte.
 const HAS_REST: u8 = 0x80;
 const STEP_BITS: u32 = 6;
 const REPEATS_LENGTHS: u8 = 1;
-/// Most bytes before a field.
+/// Maximum size of an entry header in bytes.
 const HEAD_MAX: usize = 3 * varint::MAX;
 
-/// See the module. One pointer wide.
+/// A small hash with field TTLs, one pointer wide.
 #[derive(Debug, Clone)]
 #[repr(transparent)]
 pub(crate) struct Triples(Blob);
 
-/// What stands before a field, decoded. That of the next field is written as it differs from this.
+/// A decoded entry header. Each is encoded relative to the previous one.
 #[derive(Debug, Clone, Copy)]
 struct Head {
     time: Option<i64>,
-    /// Of field and value.
+    /// Lengths of the field and the value.
     lengths: (usize, usize),
 }
 
-/// One field of a block.
+/// The position and header of one entry.
 #[derive(Debug, Clone, Copy)]
 struct Place {
     head: Head,
-    /// Counted from 1.
+    /// 1-based position of the entry.
     number: usize,
-    /// Where its value ends.
+    /// Offset of the end of the value.
     end: usize,
 }
 
-/// All fields.
+/// Iterates over all fields, including expired ones.
 #[derive(Debug, Clone)]
 pub struct Iter<'a> {
     triples: &'a Triples,
@@ -66,7 +67,7 @@ impl<'a> Iterator for Iter<'a> {
 }
 
 impl Triples {
-    /// These fields, which differ and are in order.
+    /// Encodes entries that are already distinct and sorted.
     fn of<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Self {
         let (mut bytes, mut count, mut before) = (vec![0; FIRST], 0, Place::START.head);
         let (mut digits, mut more_digits) = (itoa::Buffer::new(), itoa::Buffer::new());
@@ -80,7 +81,7 @@ impl Triples {
         triples
     }
 
-    /// The same fields without times, from a listpack of fields and values.
+    /// Converts a listpack of alternating fields and values.
     pub(super) fn of_pairs(pairs: &Listpack) -> Self {
         let mut elements = pairs.iter();
         Triples::of(std::iter::from_fn(|| {
@@ -88,7 +89,7 @@ impl Triples {
         }))
     }
 
-    /// From Redis's listpack of fields, values and times; none if a field occurs twice or lacks its value or its time.
+    /// Converts Redis's `listpackex`. Returns `None` if a field is duplicated or incomplete.
     pub(super) fn of_listpack(pack: &Listpack) -> Option<Self> {
         if !pack.len().is_multiple_of(WIDTH) || !pack.all_differ(WIDTH) {
             return None;
@@ -104,7 +105,7 @@ impl Triples {
         Some(Triples::of(entries.into_iter()))
     }
 
-    /// As Redis holds them, and its files.
+    /// Converts to Redis's `listpackex`, as stored in RDB files.
     pub(super) fn to_listpack(&self) -> Listpack {
         let mut pack = Listpack::new();
         pack.push_all(
@@ -114,17 +115,16 @@ impl Triples {
         pack
     }
 
-    /// Number of fields.
     pub(super) fn len(&self) -> usize {
         self.0.count(COUNT)
     }
 
-    /// Number of fields whose time was up at the last look-up.
+    /// Returns the number of fields that had expired at the last lookup.
     pub(super) fn due(&self) -> usize {
         self.0.count(DUE)
     }
 
-    /// They are looked up at this time.
+    /// Recomputes which fields have expired at `now_ms`.
     pub(super) fn set_clock(&mut self, now_ms: i64) {
         let last = self.last_while(Place::START, |next| {
             next.head.time.is_some_and(|time| time <= now_ms)
@@ -132,13 +132,13 @@ impl Triples {
         self.0.set_count(DUE, last.number);
     }
 
-    /// A time at which as many were due as at the last look-up.
+    /// Returns a time at which the same fields are expired as at the last lookup.
     pub(super) fn clock(&self) -> i64 {
         let last = self.iter().take(self.due()).last();
         last.and_then(|(_, _, time)| time).unwrap_or(i64::MIN)
     }
 
-    /// Bytes on the heap.
+    /// Returns heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
         self.0.memory()
     }
@@ -150,13 +150,13 @@ impl Triples {
         }
     }
 
-    /// What is said of a field, and whether it is due.
+    /// Returns a field and whether it has expired.
     pub(super) fn get(&self, field: &[u8]) -> Option<(Entry<'_>, bool)> {
         let (_, own) = self.find(field);
         own.map(|own| (self.entry(own), own.number <= self.due()))
     }
 
-    /// Sets a field, which has no time then; true if it is new.
+    /// Sets a field and clears its TTL. Returns whether it is new.
     pub(super) fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
         let (before, own) = self.find(field);
         match own {
@@ -169,15 +169,15 @@ impl Triples {
         own.is_none()
     }
 
-    /// Sets a field and leaves its time as it is; true if it is new.
+    /// Sets a field and keeps its TTL. Returns whether it is new.
     pub(super) fn set_value(&mut self, field: &[u8], value: &[u8]) -> bool {
         let (before, own) = self.find(field);
         self.put(before, own, field, value);
         own.is_none()
     }
 
-    /// Gives a field another time, if it is there. As in Redis, it comes before those of the same time, and without a time to the
-    /// end.
+    /// Sets a field's expiry, if the field exists. As in Redis, it moves before fields with the same expiry, or to the
+    /// end if the TTL is cleared.
     pub(super) fn set_time(&mut self, field: &[u8], time: Option<i64>) {
         let (before, Some(own)) = self.find(field) else {
             return;
@@ -205,13 +205,13 @@ impl Triples {
         self.0.set_count(DUE, self.due() + usize::from(is_due));
     }
 
-    /// Takes a field out; false if it was not there.
+    /// Removes a field. Returns whether it existed.
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
         let (before, own) = self.find(field);
         own.inspect(|own| self.take_out(before, *own)).is_some()
     }
 
-    /// Takes out up to `most` fields whose time is up.
+    /// Removes up to `limit` expired fields and appends their names to `out`.
     pub(super) fn take_due(&mut self, most: usize, out: &mut Vec<Vec<u8>>) {
         let count = most.min(self.due());
         out.extend(self.iter().take(count).map(|(field, _, _)| field.to_vec()));
@@ -219,7 +219,7 @@ impl Triples {
         self.take_out(Place::START, last);
     }
 
-    /// Another value for the field that was found, or else a field without a time behind the last one.
+    /// Replaces the value of `found`, or appends a field without a TTL if it is `None`.
     fn put(&mut self, before: Place, own: Option<Place>, field: &[u8], value: &[u8]) {
         match own {
             Some(own) => self.replace(before, own, Some((field, value, own.head.time))),
@@ -232,7 +232,7 @@ impl Triples {
         self.0.set_count(COUNT, self.len() + 1);
     }
 
-    /// Takes out the fields behind `before`, up to and with `last`.
+    /// Removes the entries in `(before, last]`.
     fn take_out(&mut self, before: Place, last: Place) {
         self.replace(before, last, None);
         let due = self.due();
@@ -242,7 +242,7 @@ impl Triples {
             .set_count(DUE, due - (last.number.min(due) - before.number.min(due)));
     }
 
-    /// Puts `triple` in the place of the fields behind `before`, up to and with `last`. The head of the next one changes with it.
+    /// Replaces the entries in `(before, last]` with `triple` and re-encodes the next entry's header.
     fn replace(&mut self, before: Place, last: Place, triple: Option<Triple<'_>>) {
         let strings = triple.map_or(0, |(field, value, _)| field.len() + value.len());
         let mut bytes = Vec::with_capacity(strings + 2 * HEAD_MAX);
@@ -265,12 +265,12 @@ impl Triples {
         })
     }
 
-    /// The last field, which is `from` or behind it.
+    /// Returns the last entry, scanning from `from`.
     fn last(&self, from: Place) -> Place {
         self.last_while(from, |_| true)
     }
 
-    /// The same among those that are `wanted`, which come first.
+    /// Advances while the next entry satisfies `predicate`.
     #[inline(always)]
     fn last_while(&self, mut last: Place, wanted: impl Fn(Place) -> bool) -> Place {
         while let Some(next) = self.after(last)
@@ -281,11 +281,11 @@ impl Triples {
         last
     }
 
-    /// The place before a field, and its own; the last place if it is not there.
+    /// Returns the entry before `field` and the field's entry, or the last entry and `None` if it is missing.
     fn find(&self, field: &[u8]) -> (Place, Option<Place>) {
         let mut before = Place::START;
         while let Some(place) = self.after(before) {
-            // Names of one hash mostly begin alike: the last byte tells them apart without a call.
+            // Field names often share a prefix; comparing the last byte first avoids most `memcmp` calls.
             let (name, _) = self.strings(place);
             if name.last() == field.last() && name == field {
                 return (before, Some(place));
@@ -295,7 +295,7 @@ impl Triples {
         (before, None)
     }
 
-    /// Field and value.
+    /// Returns an entry's field and value.
     #[inline]
     fn strings(&self, place: Place) -> (&[u8], &[u8]) {
         self.0.as_slice()[place.field()..place.end].split_at(place.head.lengths.0)
@@ -319,7 +319,7 @@ impl Place {
         end: FIRST,
     };
 
-    /// Where its field begins.
+    /// Returns the offset of the field name.
     #[inline]
     fn field(self) -> usize {
         self.end - self.head.lengths.0 - self.head.lengths.1
@@ -327,7 +327,7 @@ impl Place {
 }
 
 impl Head {
-    /// No time is negative, so the step of a time is never 0.
+    /// Encodes the header. Expiries are never negative, so a field with a TTL has a nonzero delta.
     fn write(self, before: Head, out: &mut Vec<u8>) {
         let from = before.time.unwrap_or(0);
         let step = self.time.map_or(0, |time| {
@@ -345,7 +345,7 @@ impl Head {
         }
     }
 
-    /// None at the end of the block.
+    /// Decodes a header. Returns `None` at the end of the block.
     #[inline(always)]
     fn read(before: Head, bytes: &[u8], at: &mut usize) -> Option<Head> {
         let head = *bytes.get(*at)?;
@@ -366,10 +366,10 @@ impl Head {
     }
 }
 
-/// A field, its value and its time.
+/// A field, its value and its expiry.
 type Triple<'a> = (&'a [u8], &'a [u8], Option<i64>);
 
-/// Appends a field behind one with the head `before`, and returns its own.
+/// Appends an entry after the one with header `before`, and returns the new header.
 fn encode(out: &mut Vec<u8>, before: Head, (field, value, time): Triple<'_>) -> Head {
     let lengths = (field.len(), value.len());
     let head = Head { time, lengths };
@@ -384,14 +384,14 @@ mod tests {
     use super::*;
     use crate::Rng;
 
-    /// Others read the order, too.
+    /// The order is visible to clients.
     #[test]
     fn a_field_stands_where_it_would_if_it_came_anew() {
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
             let mut triples = Triples::of(std::iter::empty());
             for _ in 0..300 {
-                // Lengths and times of one byte and of several.
+                // Cover single-byte and multi-byte lengths and deltas.
                 let field = vec![b'a' + rng.below(3) as u8; [0, 1, 200][rng.below(3)]];
                 let value = vec![b'v'; [0, 125, 126, 127, 20_000][rng.below(5)]];
                 match rng.below(12) {
@@ -417,7 +417,7 @@ mod tests {
                 triples.set_time(&field, time);
                 assert_eq!(triples.iter().collect::<Vec<_>>(), expected, "seed {seed}");
                 assert_eq!(triples.len(), expected.len(), "seed {seed}");
-                // A time that is up already may be seen as such only at the next look-up.
+                // An expiry set in the past may not be counted until the next lookup.
                 let is_due = |entry: &&Entry<'_>| entry.2.is_some_and(|at| at <= now_ms);
                 let unseen = expected.iter().filter(is_due).count() - triples.due();
                 assert!(

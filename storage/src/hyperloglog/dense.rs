@@ -1,17 +1,17 @@
-//! Dense registers: six bits each, from the lowest bit of the first byte on. Eight of them take six bytes.
+//! The dense encoding: six bits per register, least significant bit first, so eight registers take six bytes.
 
 use super::{ENCODING, HEADER, REGISTER_MAX, REGISTERS};
 
-/// Bytes of all registers.
+/// Total size of the registers in bytes.
 pub(super) const SIZE: usize = REGISTERS / 8 * 6;
 
-/// Registers that are spread before they are compared, all at once.
+/// Registers unpacked per batch before comparison.
 const BLOCK: usize = 256;
 
-/// Raises a register to `value`; says whether it was lower.
+/// Raises a register to `value`. Returns whether it was lower.
 pub(super) fn raise(packed: &mut [u8], register: usize, value: u8) -> bool {
     let (first, shift) = (register * 6 / 8, register * 6 % 8);
-    // The last register ends with its byte.
+    // The last register does not extend into another byte.
     let last = (first + 1).min(SIZE - 1);
     let pair = u16::from_le_bytes([packed[first], packed[last]]);
     let old = (pair >> shift) as u8 & REGISTER_MAX;
@@ -25,7 +25,7 @@ pub(super) fn raise(packed: &mut [u8], register: usize, value: u8) -> bool {
     true
 }
 
-/// Raises each register of `to` to that of `packed`.
+/// Merges `packed` into `to`, keeping the maximum of each register.
 pub(super) fn unite(packed: &[u8], to: &mut [u8; REGISTERS]) {
     #[cfg(target_arch = "x86_64")]
     if let Some(avx2) = crate::avx2::Avx2::detect() {
@@ -34,7 +34,7 @@ pub(super) fn unite(packed: &[u8], to: &mut [u8; REGISTERS]) {
     unite_by_words(packed, to);
 }
 
-/// The same on any processor.
+/// The portable version of [`merge`].
 pub(super) fn unite_by_words(packed: &[u8], to: &mut [u8; REGISTERS]) {
     let (blocks, _) = packed.as_chunks::<{ BLOCK / 8 * 6 }>();
     let (to, _) = to.as_chunks_mut::<BLOCK>();
@@ -51,7 +51,7 @@ pub(super) fn unite_by_words(packed: &[u8], to: &mut [u8; REGISTERS]) {
     }
 }
 
-/// Puts dense registers behind the header of a HyperLogLog, whatever was there.
+/// Replaces everything after the header with dense registers.
 pub(super) fn replace(bytes: &mut Vec<u8>, registers: &[u8; REGISTERS]) {
     bytes.truncate(HEADER);
     bytes[ENCODING] = 0;
@@ -62,7 +62,7 @@ pub(super) fn replace(bytes: &mut Vec<u8>, registers: &[u8; REGISTERS]) {
     }
 }
 
-/// Eight registers of six bits, a byte each: halves, quarters and eighths move apart.
+/// Unpacks eight 6-bit registers into bytes by separating halves, quarters and eighths.
 #[inline]
 fn spread(group: &[u8; 6]) -> [u8; 8] {
     let [a, b, c, d, e, f] = *group;
@@ -72,7 +72,7 @@ fn spread(group: &[u8; 6]) -> [u8; 8] {
     bits.to_le_bytes()
 }
 
-/// The opposite of [`spread`].
+/// The inverse of [`unpack`].
 #[inline]
 fn gather(registers: [u8; 8]) -> [u8; 6] {
     let bits = u64::from_le_bytes(registers);

@@ -1,15 +1,14 @@
-//! The cardinality from the registers, as Otmar Ertl estimates it: "New cardinality estimation algorithms for HyperLogLog
-//! sketches", arXiv:1702.01284, algorithm 6.
+//! Cardinality estimation after Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches",
+//! arXiv:1702.01284, algorithm 6.
 
 use super::{COUNTED_BITS, REGISTER_MAX, REGISTERS};
 
-/// How many registers have each value.
+/// The number of registers with each value.
 pub(super) type Histogram = [u32; REGISTER_MAX as usize + 1];
 
 /// 1 / (2 ln 2).
 const ALPHA: f64 = 0.721_347_520_444_481_7;
 
-/// Counts values.
 pub(super) fn histogram(registers: &[u8; REGISTERS]) -> Histogram {
     #[cfg(target_arch = "x86_64")]
     if let Some(avx2) = crate::avx2::Avx2::detect() {
@@ -18,7 +17,7 @@ pub(super) fn histogram(registers: &[u8; REGISTERS]) -> Histogram {
     histogram_by_tables(registers)
 }
 
-/// The same on any processor. Most registers have one of a few: four tables keep an addition from waiting for the one before.
+/// The portable version of [`histogram`]. Most registers share a few values, so four tables avoid dependent increments.
 pub(super) fn histogram_by_tables(registers: &[u8; REGISTERS]) -> Histogram {
     let mut tables = [[0; REGISTER_MAX as usize + 1]; 4];
     let (groups, _) = registers.as_chunks::<4>();
@@ -30,7 +29,7 @@ pub(super) fn histogram_by_tables(registers: &[u8; REGISTERS]) -> Histogram {
     std::array::from_fn(|value| tables.iter().map(|table| table[value]).sum())
 }
 
-/// The estimate. Registers that no hash can give may say that it is beyond measure: then the highest bit is set, and no other.
+/// Estimates the cardinality. Impossible register values can overflow the estimate, which then returns 2^63.
 pub(super) fn cardinality(histogram: &Histogram) -> u64 {
     let registers = REGISTERS as f64;
     let with = |value: u32| f64::from(histogram[value as usize]);
@@ -47,7 +46,7 @@ pub(super) fn cardinality(histogram: &Histogram) -> u64 {
     }
 }
 
-/// What registers of 0 stand for.
+/// The correction for zero registers.
 fn sigma(mut x: f64) -> f64 {
     if x == 1.0 {
         return f64::INFINITY;
@@ -64,7 +63,7 @@ fn sigma(mut x: f64) -> f64 {
     }
 }
 
-/// What registers of the highest value stand for.
+/// The correction for saturated registers.
 fn tau(mut x: f64) -> f64 {
     if x == 0.0 || x == 1.0 {
         return 0.0;

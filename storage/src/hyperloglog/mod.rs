@@ -1,17 +1,17 @@
-//! HyperLogLog: a string that tells about how many different elements were added to it, byte for byte as Redis keeps it.
+//! HyperLogLog: a string that estimates the number of distinct elements added to it, byte-compatible with Redis.
 //!
 //! ```text
 //! | "HYLL" | encoding u8 | 3 bytes unused | cardinality u64 little endian | registers |
 //! ```
-//! The hash of an element chooses one of 16384 registers, and the register keeps the longest row of zeros that it was given.
-//! The header remembers the cardinality that was computed last; its highest bit says that it no longer holds.
+//! An element's hash selects one of 16384 registers, which records the longest run of zero bits seen. The header caches
+//! the last computed cardinality; its highest bit marks the cache as stale.
 //!
 //! ```text
-//!   dense.rs      six bits a register            sparse.rs   runs of equal registers, while few elements were added
-//!   registers.rs  a byte a register, for unions  estimate.rs the cardinality          murmur.rs   the hash
+//!   dense.rs      six bits per register              sparse.rs    run-length encoding for low cardinalities
+//!   registers.rs  one byte per register, for merges  estimate.rs  the estimator         murmur.rs  the hash
 //! ```
 //!
-//! Clients can write any bytes into a string, so nothing here trusts a value: what is no sound HyperLogLog is [`Corrupt`].
+//! Clients can store arbitrary bytes in a string, so all input is untrusted; invalid values yield [`Corrupt`].
 
 mod dense;
 mod estimate;
@@ -24,10 +24,9 @@ mod tests;
 pub use self::registers::Registers;
 pub use self::sparse::Run;
 
-/// How many registers there are.
 pub const REGISTERS: usize = 1 << REGISTER_BITS;
 
-/// Bits of a hash that choose the register; those that count zeros follow.
+/// Hash bits that select the register. Zeros are counted in the remaining bits.
 const REGISTER_BITS: u32 = 14;
 const COUNTED_BITS: u32 = 50;
 /// Registers have six bits.
@@ -38,30 +37,30 @@ const MAGIC: &[u8] = b"HYLL";
 const HEADER: usize = 16;
 const ENCODING: usize = 4;
 const CARDINALITY: usize = 8;
-/// In the last byte of the header.
+/// Flag in the last header byte: the cached cardinality is stale.
 const STALE: u8 = 0x80;
 
-/// How the registers are kept.
+/// The register encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// Six bits each.
+    /// Six bits per register.
     Dense,
-    /// Runs of equal ones.
+    /// Run-length encoded.
     Sparse,
 }
 
-/// The runs do not cover each register once.
+/// The value is not a valid HyperLogLog, for example because its runs do not cover each register exactly once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Corrupt;
 
-/// A HyperLogLog to which nothing was added.
+/// Returns an empty HyperLogLog.
 pub fn empty() -> Vec<u8> {
     let mut bytes = [MAGIC, &[1], &[0; HEADER - ENCODING - 1]].concat();
     bytes.extend_from_slice(sparse::EMPTY);
     bytes
 }
 
-/// The encoding, if the value begins as a HyperLogLog does and has a possible length.
+/// Returns the encoding if the header and the length are valid.
 pub fn encoding(bytes: &[u8]) -> Option<Encoding> {
     if !bytes.starts_with(MAGIC) || bytes.len() < HEADER {
         return None;
@@ -73,7 +72,7 @@ pub fn encoding(bytes: &[u8]) -> Option<Encoding> {
     }
 }
 
-/// The cardinality that the header remembers, if it still holds.
+/// Returns the cached cardinality unless it is stale.
 pub fn remembered(bytes: &[u8]) -> Option<u64> {
     let cardinality = bytes.get(CARDINALITY..)?.first_chunk()?;
     (cardinality[7] & STALE == 0).then_some(u64::from_le_bytes(*cardinality))
@@ -86,7 +85,7 @@ pub fn remember(bytes: &mut [u8], cardinality: u64) {
     }
 }
 
-/// The registers have changed: the cardinality in the header no longer holds.
+/// Marks the cached cardinality as stale. Call after changing registers.
 pub fn forget(bytes: &mut [u8]) {
     if let Some(last) = bytes.get_mut(HEADER - 1) {
         *last |= STALE;
@@ -106,17 +105,17 @@ pub fn count(bytes: &[u8]) -> Result<u64, Corrupt> {
     Ok(registers.count())
 }
 
-/// Adds elements, and says how many of them have changed a register. A sparse value that would take more than `sparse_max`
-/// bytes becomes dense.
+/// Adds elements and returns how many changed a register. A sparse value that would exceed `sparse_max` bytes becomes
+/// dense.
 ///
 /// # Errors
-/// The value is corrupt; then it stays as it was.
+/// The value is corrupt; it is left unchanged.
 pub fn add<'a>(
     bytes: &mut Vec<u8>,
     elements: impl ExactSizeIterator<Item = &'a [u8]>,
     sparse_max: usize,
 ) -> Result<usize, Corrupt> {
-    // Only what is corrupt already can fail at a later element.
+    // Only a corrupt sparse value can fail after the first element, so only that needs a backup.
     let is_safe = elements.len() < 2
         || encoding(bytes) != Some(Encoding::Sparse)
         || sparse::histogram(bytes).is_ok();
@@ -148,7 +147,7 @@ fn add_one(bytes: &mut Vec<u8>, element: &[u8], sparse_max: usize) -> Result<boo
     Ok(dense::raise(&mut bytes[HEADER..], register, value))
 }
 
-/// The register of an element, and the value that it gives to it: the number of zeros from there on, and one.
+/// Returns an element's register and its value: the trailing zeros of the remaining hash bits, plus one.
 fn place(element: &[u8]) -> (usize, u8) {
     let hash = murmur::hash(element);
     let register = hash as usize % REGISTERS;
@@ -156,10 +155,10 @@ fn place(element: &[u8]) -> (usize, u8) {
     (register, counted.trailing_zeros() as u8 + 1)
 }
 
-/// Makes a sparse value a dense one; says whether it was sparse.
+/// Converts to the dense encoding. Returns whether the value was sparse.
 ///
 /// # Errors
-/// The value is corrupt; then it stays as it was.
+/// The value is corrupt; it is left unchanged.
 pub fn make_dense(bytes: &mut Vec<u8>) -> Result<bool, Corrupt> {
     let is_sparse = encoding(bytes).ok_or(Corrupt)? == Encoding::Sparse;
     if is_sparse {
@@ -170,10 +169,10 @@ pub fn make_dense(bytes: &mut Vec<u8>) -> Result<bool, Corrupt> {
     Ok(is_sparse)
 }
 
-/// The runs of a sparse value, which may be corrupt: then they cover other than all registers.
+/// Iterates over the runs of a sparse value without checking that they cover all registers.
 ///
 /// # Errors
-/// The value is longer than any that is sound.
+/// The value is too long to be valid.
 pub fn runs(bytes: &[u8]) -> Result<impl Iterator<Item = Run>, Corrupt> {
     match bytes.len() <= HEADER + 2 * REGISTERS {
         true => Ok(sparse::runs(bytes)),

@@ -1,12 +1,12 @@
-//! Registers with a byte each: what several HyperLogLogs are united in.
+//! Unpacked registers, one byte each, for merging HyperLogLogs.
 
 use super::{Corrupt, Encoding, HEADER, REGISTERS, dense, empty, encoding, estimate, sparse};
 
-/// The highest that each register has in some HyperLogLogs; 0 at first.
+/// The per-register maximum of the merged HyperLogLogs, initially zero.
 #[derive(Debug)]
 pub struct Registers {
     values: Box<[u8; REGISTERS]>,
-    /// Whether one of them was dense.
+    /// Whether any input was dense.
     is_dense: bool,
 }
 
@@ -20,15 +20,14 @@ impl Default for Registers {
 }
 
 impl Registers {
-    /// The registers.
     pub fn values(&self) -> &[u8; REGISTERS] {
         &self.values
     }
 
-    /// Takes in a HyperLogLog.
+    /// Merges a HyperLogLog.
     ///
     /// # Errors
-    /// It is corrupt; some registers may have been raised.
+    /// It is corrupt; some registers may already have been raised.
     pub fn unite(&mut self, bytes: &[u8]) -> Result<(), Corrupt> {
         match encoding(bytes).ok_or(Corrupt)? {
             Encoding::Dense => {
@@ -40,13 +39,13 @@ impl Registers {
         Ok(())
     }
 
-    /// The cardinality.
+    /// Estimates the cardinality.
     pub fn count(&self) -> u64 {
         estimate::cardinality(&estimate::histogram(&self.values))
     }
 
-    /// Writes the registers into one of the HyperLogLogs that they were taken from, or into no bytes. The result is dense if one of
-    /// them was, or if it would take more than `sparse_max` bytes.
+    /// Writes the registers to `bytes`, which must be empty or one of the merged inputs. The result is dense if any
+    /// input was, or if it would exceed `sparse_max` bytes.
     ///
     /// # Errors
     /// The value is corrupt.

@@ -1,12 +1,12 @@
-//! Sparse registers: runs of equal ones, in their order.
+//! The sparse encoding: run-length encoded registers.
 //!
 //! ```text
-//! 00llllll           l + 1 registers of 0
-//! 01llllll llllllll  the same, up to 16384
-//! 1vvvvvll           l + 1 registers of v + 1
+//! 00llllll           ZERO:  l + 1 registers of 0
+//! 01llllll llllllll  XZERO: the same, up to 16384
+//! 1vvvvvll           VAL:   l + 1 registers of v + 1
 //! ```
-//! Equal registers can be told by different runs, and values must equal those of Redis: so a change splits and joins the same
-//! runs as there. The second byte of a run that ends too early counts as 0, which Redis has behind each string.
+//! The encoding is not unique, so updates split and join runs exactly as Redis does to produce identical bytes. A
+//! truncated XZERO reads its second byte as 0, like the terminator of a Redis string.
 
 use super::estimate::Histogram;
 use super::{Corrupt, HEADER, REGISTERS};
@@ -14,26 +14,26 @@ use super::{Corrupt, HEADER, REGISTERS};
 /// All registers are 0.
 pub(super) const EMPTY: &[u8] = &[0x7f, 0xff];
 
-/// The most that runs can tell.
+/// Limits of the opcodes.
 const ZEROS_MAX: usize = 64;
 const VALUE_MAX: u8 = 32;
 const VALUES_MAX: usize = 4;
-/// Runs that are looked at, after a change, to join them.
+/// Number of runs checked for joining after an update.
 const JOINED: usize = 5;
 
-/// Equal registers.
+/// A run of equal registers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Run {
-    /// At most 64 of 0, in one byte.
+    /// ZERO: up to 64 zero registers, in one byte.
     Zeros(usize),
-    /// Any number of 0, in two bytes.
+    /// XZERO: any number of zero registers, in two bytes.
     ManyZeros(usize),
-    /// At most 4 of a value, in one byte.
+    /// VAL: up to 4 registers with one value, in one byte.
     Values(u8, usize),
 }
 
 impl Run {
-    /// The run at `at`, which is within the bytes.
+    /// Decodes the run at `at`, which must be in bounds.
     #[inline]
     fn read(bytes: &[u8], at: usize) -> Run {
         let first = bytes[at];
@@ -62,7 +62,7 @@ impl Run {
         }
     }
 
-    /// Bytes that it takes.
+    /// Returns the encoded size in bytes.
     #[inline]
     fn size(self) -> usize {
         match self {
@@ -72,7 +72,7 @@ impl Run {
     }
 }
 
-/// What was split, in its new runs: at most two bytes, one, and two.
+/// The runs that replace a split run: at most 2 + 1 + 2 bytes.
 #[derive(Default)]
 struct Split {
     bytes: [u8; 5],
@@ -93,7 +93,7 @@ impl Split {
     }
 }
 
-/// A run by its first byte and its first register.
+/// A run's byte offset and first register.
 #[derive(Clone, Copy)]
 struct Place {
     at: usize,
@@ -105,18 +105,16 @@ const START: Place = Place {
     register: 0,
 };
 
-/// What has become of a register.
+/// The result of updating a register.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It is as high already.
+    /// The register was already at least as high.
     Unchanged,
-    /// It was raised.
     Changed,
-    /// It must be raised, but runs do not go so far, or may not take so many bytes.
+    /// The update needs the dense encoding: the value or the resulting size is too large.
     TooLarge,
 }
 
-/// The runs.
 pub(super) fn runs(bytes: &[u8]) -> impl Iterator<Item = Run> {
     let mut at = HEADER;
     std::iter::from_fn(move || {
@@ -126,7 +124,7 @@ pub(super) fn runs(bytes: &[u8]) -> impl Iterator<Item = Run> {
     })
 }
 
-/// Shows `visit` each run with its first register.
+/// Visits each run with its first register.
 fn each(bytes: &[u8], mut visit: impl FnMut(Run, usize)) -> Result<(), Corrupt> {
     let mut register = 0;
     for run in runs(bytes) {
@@ -142,7 +140,7 @@ fn each(bytes: &[u8], mut visit: impl FnMut(Run, usize)) -> Result<(), Corrupt> 
     }
 }
 
-/// How many registers have each value.
+/// Counts the registers with each value.
 pub(super) fn histogram(bytes: &[u8]) -> Result<Histogram, Corrupt> {
     let mut histogram = [0; _];
     each(bytes, |run, _| {
@@ -151,7 +149,7 @@ pub(super) fn histogram(bytes: &[u8]) -> Result<Histogram, Corrupt> {
     Ok(histogram)
 }
 
-/// Raises each register of `to`.
+/// Merges `bytes` into `to`, keeping the maximum of each register.
 pub(super) fn unite(bytes: &[u8], to: &mut [u8; REGISTERS]) -> Result<(), Corrupt> {
     each(bytes, |run, first| {
         if run.value() > 0 {
@@ -179,13 +177,13 @@ pub(super) fn set(
     }
 }
 
-/// Raises each register to that of `to`; false if the runs would take too many bytes: then some have been raised.
+/// Raises each register to its value in `to`. Returns `false`, after a partial update, if the dense encoding is needed.
 pub(super) fn raise_all(
     bytes: &mut Vec<u8>,
     to: &[u8; REGISTERS],
     max: usize,
 ) -> Result<bool, Corrupt> {
-    // All runs before `here`: each change may join the last one with what follows, and looks for more from there.
+    // The runs before `here`. An update may join the previous run with its successors, so the search resumes there.
     let (mut passed, mut here) = (Vec::new(), START);
     for (register, value) in to.iter().enumerate().filter(|(_, value)| **value > 0) {
         loop {
@@ -206,7 +204,7 @@ pub(super) fn raise_all(
     Ok(true)
 }
 
-/// The run behind the one at `here`.
+/// Returns the run after `here`.
 #[inline]
 fn next(bytes: &[u8], here: Place) -> Result<Place, Corrupt> {
     if here.at >= bytes.len() {
@@ -219,7 +217,7 @@ fn next(bytes: &[u8], here: Place) -> Result<Place, Corrupt> {
     })
 }
 
-/// Raises a register of the run at `here`; `before` is the run before it, or itself.
+/// Raises a register in the run at `here`. `before` is the previous run, or `here` for the first.
 fn raise(
     bytes: &mut Vec<u8>,
     before: Place,
@@ -246,13 +244,13 @@ fn raise(
     }
     let end = (here.at + old.size()).min(bytes.len());
     bytes.splice(here.at..end, new.bytes[..new.len].iter().copied());
-    // Longer only where the old run had ended too early.
+    // Only has an effect if the old run was truncated.
     bytes.truncate(len);
     join(bytes, before.at);
     Outcome::Changed
 }
 
-/// Joins neighbours of the same value from `at` on, where one run can tell both.
+/// Joins adjacent runs of the same value, starting at `at`, where they fit in one opcode.
 fn join(bytes: &mut Vec<u8>, mut at: usize) {
     for _ in 0..JOINED {
         if at >= bytes.len() {

@@ -1,7 +1,7 @@
 use super::*;
 use crate::Rng;
 
-/// A HyperLogLog with the numbers of a range.
+/// Builds a HyperLogLog from a range of numbers.
 fn of(numbers: std::ops::Range<u64>, sparse_max: usize) -> Vec<u8> {
     let mut bytes = empty();
     for number in numbers {
@@ -17,7 +17,7 @@ fn registers(bytes: &[u8]) -> Result<Registers, Corrupt> {
     Ok(registers)
 }
 
-/// What redis-server 7.0 has made of the same elements.
+/// The expected bytes come from redis-server 7.0.
 #[test]
 fn values_are_those_of_redis() {
     let mut bytes = empty();
@@ -74,7 +74,7 @@ fn registers_follow_the_elements_in_either_encoding() {
     }
 }
 
-/// Dense ones may hold anything in each register.
+/// Dense registers may hold any 6-bit value.
 #[test]
 fn a_union_has_the_highest_of_each_register() {
     for seed in 0..200 {
@@ -93,7 +93,7 @@ fn a_union_has_the_highest_of_each_register() {
     }
 }
 
-/// A union is written in one pass, and its runs must be those of register after register.
+/// A merge is written in one pass but must yield the same runs as per-register updates.
 #[test]
 fn a_union_has_the_runs_that_single_changes_leave() {
     for seed in 0..300 {
@@ -160,7 +160,7 @@ fn damaged_values_are_refused_or_read_and_never_grow_much() {
     assert!(refused > 400, "{refused} of 4000 values were refused");
 }
 
-/// As C rounds what is too large.
+/// Matches the result of an overflowing conversion in C.
 #[test]
 fn registers_beyond_all_hashes_set_the_highest_bit() {
     let mut bytes = Vec::new();

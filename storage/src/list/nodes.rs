@@ -1,4 +1,4 @@
-//! A list as a sequence of listpacks, which is how RDB files hold one.
+//! Converts between a list and a sequence of listpacks, its RDB representation.
 
 use std::collections::VecDeque;
 
@@ -7,14 +7,14 @@ use crate::Thresholds;
 use crate::listpack::Listpack;
 
 impl List {
-    /// The listpacks, head to tail.
+    /// Iterates over the listpacks from head to tail.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &Listpack> {
         let count = self.node_count();
         (0..count).map(|node| self.nodes_get(node).expect("below the number of nodes"))
     }
 
-    /// A list of the elements of these listpacks; none if there is no element. As in Redis, a single listpack within the
-    /// limits stays one, everything else is a chain.
+    /// Builds a list from listpacks, or returns `None` if all are empty. As in Redis, a single listpack within the
+    /// limits keeps that encoding; anything else becomes a quicklist.
     pub fn from_nodes(nodes: Vec<Listpack>, limits: &Thresholds) -> Option<Self> {
         let mut nodes: VecDeque<Listpack> = nodes.into();
         nodes.retain(|node| !node.is_empty());

@@ -1,4 +1,4 @@
-//! Listpacks that others have made: checked before they are believed, taken apart where they are too large.
+//! Validates untrusted listpacks and splits oversized ones.
 
 use std::collections::HashSet;
 
@@ -7,10 +7,10 @@ use super::{
 };
 use crate::{Blob, StrRef};
 
-/// So few elements are compared with each other; more are looked up in a table.
+/// Up to this many elements are checked for duplicates pairwise; more use a hash set.
 const COMPARED: usize = 16;
 
-/// What a walk through bytes from outside has found.
+/// The result of validating a listpack.
 struct Walked {
     count: usize,
     /// Whether every string that could be an integer is stored as one: look-ups rely on it.
@@ -18,7 +18,7 @@ struct Walked {
 }
 
 impl Listpack {
-    /// A listpack from its bytes as found in an RDB file or a DUMP: none if they are not a well-formed one.
+    /// Parses a listpack from an RDB file or DUMP payload. Returns `None` if it is malformed.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (total, body) = bytes.split_first_chunk::<4>()?;
         if u32::from_le_bytes(*total) as usize != bytes.len() {
@@ -37,7 +37,7 @@ impl Listpack {
         })
     }
 
-    /// Whether no two of the elements are equal, looking at every `stride`-th one.
+    /// Returns whether every `stride`-th element is distinct.
     pub fn all_differ(&self, stride: usize) -> bool {
         let elements = || self.iter().step_by(stride);
         if self.len() / stride <= COMPARED {
@@ -50,7 +50,7 @@ impl Listpack {
         elements().all(|element| seen.insert(element))
     }
 
-    /// The same elements in listpacks of at most `most` bytes each, except where one element alone is longer.
+    /// Splits into listpacks of at most `max_size` bytes, unless a single element is larger.
     pub(crate) fn divided(&self, most: usize) -> impl Iterator<Item = Listpack> {
         let bytes = self.bytes();
         let mut next = FIRST;
@@ -67,7 +67,7 @@ impl Listpack {
         })
     }
 
-    /// A listpack of `count` elements in their encoded form.
+    /// Builds a listpack from `count` encoded elements.
     fn of(count: usize, elements: &[u8]) -> Self {
         let count = u16::try_from(count).unwrap_or(MANY);
         let mut pack = Listpack(Blob::from_slice(&[0, 0, END]));
@@ -89,7 +89,7 @@ impl<E: AsRef<[u8]>> FromIterator<E> for Listpack {
     }
 }
 
-/// None if any element is not as this module would have written it.
+/// Checks the structure of every element. Returns `None` if any is malformed.
 fn walk(bytes: &[u8]) -> Option<Walked> {
     let (mut at, mut count, mut canonical) = (FIRST, 0, true);
     loop {

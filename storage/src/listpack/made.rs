@@ -1,9 +1,9 @@
-//! Listpacks that are made for files, of values that are held in other forms; and how long they will be.
+//! Builds and sizes listpacks for serializing values that use other in-memory encodings.
 
 use super::{Encoded, HEAD_MAX, Listpack, back_width, head_of_int, head_of_string};
 use crate::StrRef;
 
-/// Bytes of a listpack without elements.
+/// Size of an empty listpack in bytes.
 pub(crate) const EMPTY_SIZE: usize = 7;
 
 impl Listpack {
@@ -23,7 +23,7 @@ impl Listpack {
     }
 }
 
-/// Bytes that an element takes; a string that could be an integer is given as one.
+/// Returns an element's encoded size. Canonical integer strings must be passed as integers.
 #[inline]
 pub(crate) fn element_size(element: StrRef<'_>) -> usize {
     let head = &mut [0; HEAD_MAX];

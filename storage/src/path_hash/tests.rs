@@ -2,7 +2,7 @@ use super::*;
 
 type Model = BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>;
 
-/// A path of few different bytes, so that many begin alike.
+/// Returns a random path over a small alphabet, so that many share prefixes.
 fn path(rng: &mut Rng) -> Vec<u8> {
     let bytes = [0, b'a', 255];
     (0..rng.below(6)).map(|_| bytes[rng.below(3)]).collect()
@@ -61,7 +61,7 @@ fn a_path_hash_is_a_map_of_maps() {
     }
 }
 
-/// Every path but the first makes the search look once more.
+/// Worst case: each near miss costs another tree lookup.
 #[test]
 fn paths_that_nearly_match_are_passed_over() {
     let (limits, mut rng, mut hash) = (Thresholds::default(), Rng::new(1), PathHash::default());

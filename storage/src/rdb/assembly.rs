@@ -1,11 +1,11 @@
-//! A file that is put together in memory, in the order in which its parts come, and taken away part by part.
+//! Builds an RDB file in memory from encoded chunks and hands it out incrementally.
 
 use super::crc64::Checksum;
 use super::encoder::{Compression, Encoder};
 use super::tag::opcode;
 use super::writer::Sum;
 
-/// See the module.
+/// Adds the header, SELECTDB opcodes and the checksum to encoded keys.
 #[derive(Debug)]
 pub struct Assembly {
     encoder: Encoder,
@@ -15,7 +15,7 @@ pub struct Assembly {
 }
 
 impl Assembly {
-    /// Begins a file of the version that [`crate::Databases::rdb_version`] says.
+    /// Starts a file. `version` comes from [`crate::Databases::rdb_version`].
     pub fn new(version: u32, sum: Sum) -> Self {
         let mut assembly = Assembly {
             encoder: Encoder::of_version(version, Compression::None),
@@ -27,25 +27,25 @@ impl Assembly {
         assembly
     }
 
-    /// Says something of the file.
+    /// Appends an AUX field.
     pub fn aux(&mut self, name: &str, value: &str) {
         let (name, value) = (name.as_bytes(), value.as_bytes());
         self.encoder.aux(name, value, &mut self.out);
     }
 
-    /// A library of functions.
+    /// Appends a function library.
     pub fn function(&mut self, code: &[u8]) {
         self.encoder.function(code, &mut self.out);
     }
 
-    /// Database `db` has so many keys, so many of them with an expiry. They need not follow at once.
+    /// Appends the size hints for database `db`. Its keys need not follow immediately.
     pub fn sizes(&mut self, db: usize, keys: usize, expiring: usize) {
         self.encoder.select(db, &mut self.out);
         self.encoder.sizes(keys, expiring, &mut self.out);
         self.selected = Some(db);
     }
 
-    /// Bytes that a form has written for keys of database `db`. What ends within a key must be followed by its rest.
+    /// Appends encoded keys of database `db`. If `bytes` ends inside a key, the rest of that key must come next.
     pub fn entries(&mut self, db: usize, bytes: &[u8]) {
         if self.selected != Some(db) {
             self.encoder.select(db, &mut self.out);
@@ -54,17 +54,16 @@ impl Assembly {
         self.out.extend_from_slice(bytes);
     }
 
-    /// Bytes that have come since [`Assembly::take`].
+    /// Returns the number of buffered bytes.
     pub fn len(&self) -> usize {
         self.out.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.out.is_empty()
     }
 
-    /// What has come since the last call.
+    /// Takes the buffered bytes.
     pub fn take(&mut self) -> Vec<u8> {
         if let Some(checksum) = &mut self.checksum {
             checksum.add(&self.out);
@@ -72,7 +71,7 @@ impl Assembly {
         std::mem::take(&mut self.out)
     }
 
-    /// The rest of the file, when everything is in it.
+    /// Ends the file and returns its remaining bytes.
     pub fn finish(mut self) -> Vec<u8> {
         self.out.push(opcode::END);
         let mut rest = self.take();

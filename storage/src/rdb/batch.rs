@@ -10,15 +10,16 @@ use super::{Entry, Error, Item, Reader};
 /// A batch ends after this many items, or this many bytes of the file.
 const ITEMS: usize = 1024;
 const BYTES: u64 = 1 << 20;
-/// Batches that the decoding thread may be ahead.
+/// Maximum number of batches that the decoding thread runs ahead.
 const AHEAD: usize = 8;
 
 /// Consecutive items of a file.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// What the items borrow: keys, names and code.
+    /// Backing storage for the items' keys, names and code.
     bytes: Vec<u8>,
-    /// Each item with its offset in the file, and the places of what it borrows, which is left empty in the item.
+    /// Each item with its file offset and the ranges in `bytes` of its borrowed fields, which are empty in the stored
+    /// item.
     items: Vec<(u64, Item<'static>, [Range<usize>; 2])>,
     /// The offset after the last item.
     pub end: u64,
@@ -77,19 +78,19 @@ fn exchange<'a, 'b>(item: Item<'a>, [first, second]: [&'b [u8]; 2]) -> (Item<'b>
     }
 }
 
-/// What [`Reader::read_ahead`] sends.
+/// A message from the [`Reader::read_ahead`] thread.
 #[derive(Debug)]
 pub enum Decoded<R> {
     /// More items.
     Batch(Batch),
-    /// The file has ended; the reader has whatever follows it.
+    /// End of file. The reader holds any bytes that follow it.
     End(Box<Reader<R>>),
     /// The file is damaged.
     Failed(Error),
 }
 
 impl<R: Read> Reader<R> {
-    /// The next items; `None` at the end of the file.
+    /// Reads the next batch. Returns `None` at the end of the file.
     pub fn next_batch(&mut self) -> Result<Option<Batch>, Error> {
         let (mut batch, start) = (Batch::default(), self.offset());
         batch.items.reserve(ITEMS);

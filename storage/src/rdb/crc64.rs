@@ -1,25 +1,23 @@
-//! The checksum of RDB files and DUMP payloads: CRC-64 by Jones, as Redis starts it (with 0, reflected).
+//! The checksum of RDB files and DUMP payloads: CRC-64/Jones as used by Redis (reflected, initial value 0).
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
 static JONES: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-/// A checksum on its way.
+/// A running checksum.
 #[derive(Clone)]
 pub(super) struct Checksum(Digest<'static, u64, Table<16>>);
 
 impl Checksum {
-    /// Of no bytes yet.
     pub(super) fn new() -> Self {
         Checksum(JONES.digest())
     }
 
-    /// Of more bytes.
     pub(super) fn add(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// Of all the bytes so far.
+    /// Returns the checksum of all bytes added so far.
     pub(super) fn value(&self) -> u64 {
         self.0.clone().finalize()
     }
@@ -31,7 +29,6 @@ impl std::fmt::Debug for Checksum {
     }
 }
 
-/// The checksum of `bytes`.
 pub(super) fn checksum(bytes: &[u8]) -> u64 {
     JONES.checksum(bytes)
 }

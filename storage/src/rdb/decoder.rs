@@ -1,4 +1,4 @@
-//! Reads values from any input. What the numbers of types mean says `types.rs`, how each is stored the file of its kind.
+//! Decodes RDB values. `types.rs` dispatches on the type byte to the decoders in each collection's module.
 
 use super::error::Flaw;
 use super::input::{Input, string_len};
@@ -10,30 +10,28 @@ use super::version::Version;
 use super::ziplist;
 use crate::{Listpack, Rng, Thresholds, Value};
 
-/// Reads a value of one type.
+/// A function that decodes one RDB type.
 pub(crate) type Read<I> = fn(&mut Decoder<I>) -> Result<Value, Flaw>;
 
-/// An input, and what making values takes.
+/// An input and the state needed to build values from it.
 #[derive(Debug)]
 pub(crate) struct Decoder<I> {
-    /// Where the bytes come from.
     pub(crate) input: I,
-    /// Where collections leave their packed form.
+    /// Size limits of the packed encodings.
     pub(crate) limits: Thresholds,
-    /// The seeds of tables.
+    /// Seeds the hash tables.
     pub(crate) rng: Rng,
-    /// What the numbers of types mean.
+    /// Determines the meaning of type bytes.
     pub(crate) version: Version,
-    /// The names of the fields of compact hashes.
+    /// Field name templates for compact hashes.
     pub(crate) templates: Templates,
     /// The first string of a pair while the second is being read.
     pub(crate) first: Vec<u8>,
-    /// The last string that was not as it is in the input.
+    /// Buffer for the last decompressed or integer-encoded string.
     unpacked: Vec<u8>,
 }
 
 impl<I: Input> Decoder<I> {
-    /// Nothing is read yet.
     pub(crate) fn new(input: I, version: Version, limits: &Thresholds, rng: &mut Rng) -> Self {
         Decoder {
             input,
@@ -46,7 +44,7 @@ impl<I: Input> Decoder<I> {
         }
     }
 
-    /// The value that is stored as the type of this number.
+    /// Decodes a value of the given RDB type.
     pub(crate) fn value(&mut self, number: u8) -> Result<Value, Flaw> {
         match Type::of(number, self.version) {
             Some(Type::Read(read)) => read(self),
@@ -55,7 +53,7 @@ impl<I: Input> Decoder<I> {
         }
     }
 
-    /// The number of elements of a collection, which is not empty. No memory is reserved for them.
+    /// Reads a collection's element count, which must be nonzero. Does not preallocate.
     pub(crate) fn count(&mut self) -> Result<u64, Flaw> {
         match length::read_plain(&mut self.input)? {
             0 => Err(Flaw::Empty),
@@ -63,7 +61,7 @@ impl<I: Input> Decoder<I> {
         }
     }
 
-    /// A string, lent until the next call.
+    /// Reads a string that stays valid until the next call.
     #[inline]
     pub(crate) fn text(&mut self) -> Result<&[u8], Flaw> {
         match length::read(&mut self.input)? {
@@ -81,7 +79,7 @@ impl<I: Input> Decoder<I> {
         }
     }
 
-    /// A string to keep.
+    /// Reads an owned string.
     pub(crate) fn owned(&mut self) -> Result<Vec<u8>, Flaw> {
         match length::read(&mut self.input)? {
             Length::Of(length) => self.input.owned(string_len(length)?),
@@ -102,12 +100,12 @@ impl<I: Input> Decoder<I> {
         read
     }
 
-    /// A string that is a listpack.
+    /// Reads and validates a listpack.
     pub(crate) fn listpack(&mut self) -> Result<Listpack, Flaw> {
         Listpack::from_bytes(self.text()?).ok_or(Flaw::Damaged("a listpack that is damaged"))
     }
 
-    /// A string that is a ziplist.
+    /// Reads a ziplist and converts it to a listpack.
     pub(crate) fn ziplist(&mut self) -> Result<Listpack, Flaw> {
         ziplist::to_listpack(self.text()?).ok_or(Flaw::Damaged("a ziplist that is damaged"))
     }
@@ -116,12 +114,12 @@ impl<I: Input> Decoder<I> {
         self.owned().map(Value::String)
     }
 
-    /// A compressed string, from its two lengths on.
+    /// Reads a compressed string, starting at its two lengths, into `scratch`.
     fn unpack(&mut self) -> Result<(), Flaw> {
         let compressed = string_len(length::read_plain(&mut self.input)?)?;
         let original = string_len(length::read_plain(&mut self.input)?)?;
         let bytes = self.input.bytes(compressed)?;
-        // What a long string has taken is not kept for short ones.
+        // Do not keep a large buffer for later short strings.
         if self.unpacked.capacity() > KEPT {
             self.unpacked = Vec::new();
         }
@@ -132,7 +130,7 @@ impl<I: Input> Decoder<I> {
     }
 }
 
-/// Bytes that are kept for the next string.
+/// Maximum scratch capacity retained between strings, in bytes.
 const KEPT: usize = 64 << 10;
 
 #[cfg(test)]

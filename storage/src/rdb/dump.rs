@@ -19,7 +19,7 @@ pub fn dump(value: ValueRef<'_>, compression: Compression, out: &mut Vec<u8>) {
     dump_for(Family::Redis, value, compression, out);
 }
 
-/// The same in the form that servers of `family` read.
+/// Like [`dump`], in the encoding that servers of `family` read.
 pub fn dump_for(family: Family, value: ValueRef<'_>, compression: Compression, out: &mut Vec<u8>) {
     let (start, version) = (out.len(), family.version_for(value.version()));
     Encoder::of_version(version, compression).typed_value(value, out);
@@ -33,10 +33,10 @@ pub fn dump_functions<'a>(codes: impl Iterator<Item = &'a [u8]>, out: &mut Vec<u
     close(start, VERSION, out);
 }
 
-/// The code of each library of such a payload.
+/// Returns the code of each library in a FUNCTION DUMP payload.
 ///
 /// # Errors
-/// Damage, or something else than libraries, in Redis's words.
+/// Redis's error text if the payload is corrupt or contains anything else.
 pub fn restore_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
     let checked = check_footer(payload, Verify::Yes);
     let (body, version) = checked.map_err(|_| "ERR DUMP payload version or checksum are wrong")?;
@@ -53,14 +53,14 @@ pub fn restore_functions(payload: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
     Ok(codes)
 }
 
-/// Version and checksum of what was written from `start` on.
+/// Appends the version and the checksum of `out[start..]`.
 fn close(start: usize, version: u32, out: &mut Vec<u8>) {
     out.extend_from_slice(&(version as u16).to_le_bytes());
     let sum = checksum(&out[start..]);
     out.extend_from_slice(&sum.to_le_bytes());
 }
 
-/// The value of a payload; the footer is checked first. As in Redis, bytes between value and footer are no error.
+/// Checks a payload's footer and decodes its value. As in Redis, bytes between the value and the footer are ignored.
 pub fn restore(
     payload: &[u8],
     limits: &Thresholds,
@@ -79,7 +79,7 @@ pub fn restore(
     })
 }
 
-/// The value, perhaps behind what modules have attached to its key.
+/// Decodes the value, skipping any module metadata before it.
 fn read(decoder: &mut Decoder<Slice<'_>>) -> Result<Value, Flaw> {
     loop {
         match (decoder.version.family, decoder.input.byte()?) {
@@ -89,12 +89,12 @@ fn read(decoder: &mut Decoder<Slice<'_>>) -> Result<Value, Flaw> {
     }
 }
 
-/// Why a payload is refused.
+/// An error from decoding a DUMP payload.
 #[derive(Debug)]
 pub enum DumpError {
-    /// It is too short for one, its version is unknown, or its checksum is wrong.
+    /// The payload is too short, or has an unknown version or a wrong checksum.
     Footer(Flaw),
-    /// The footer is right and the value is not, or this server has no such values.
+    /// The footer is valid, but the value is corrupt or unsupported.
     Value(Error),
 }
 
@@ -109,15 +109,15 @@ impl std::fmt::Display for DumpError {
 
 impl std::error::Error for DumpError {}
 
-/// The version of a payload, if it is long enough for a footer; whether it is a sound one says [`restore`].
+/// Returns a payload's version without validating it, or `None` if it is too short for a footer.
 pub fn payload_version(payload: &[u8]) -> Option<u32> {
     let (summed, _) = payload.split_last_chunk::<8>()?;
     let version = summed.last_chunk()?;
     Some(u32::from(u16::from_le_bytes(*version)))
 }
 
-/// The payload without its footer. A checksum of zero says that none was computed, as at the end of a file: Redis 8.10 writes
-/// such payloads into its stream and its append-only file.
+/// Verifies and strips the footer. A zero checksum means that none was computed, as in RDB files; Redis 8.10 writes
+/// such payloads to its replication stream and AOF.
 fn check_footer(payload: &[u8], verify: Verify) -> Result<(&[u8], Version), Flaw> {
     let number = payload_version(payload).ok_or(Flaw::Ended)?;
     let (summed, sum) = payload.split_last_chunk().ok_or(Flaw::Ended)?;

@@ -1,8 +1,8 @@
-//! Writes keys and values as RDB files of version 10 hold them, which every Redis from 7.0 on and every Valkey reads; hashes whose
-//! fields have times as those of version 12 do, or as Valkey's of version 80.
+//! Encodes keys and values in RDB version 10, which Redis 7.0+ and every Valkey can load. Hashes with field TTLs use
+//! version 12, or 80 for Valkey.
 //!
-//! Each call appends one whole piece to a buffer of the caller, so pieces can be made between other work, by several
-//! encoders, and put together in any order. How each type is stored says its file in `collection`.
+//! Each call appends one complete record to the caller's buffer, so records can be produced between other work, by
+//! several encoders, and combined in any order. The per-type encodings are in `collection`.
 
 use super::lzf::Compressor;
 use super::parts::PartWriter;
@@ -15,9 +15,9 @@ use crate::{Hash, Stored, StrRef, ValueRef};
 /// Whether strings are compressed where that makes them shorter (`rdbcompression`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compression {
-    /// Strings of more than 20 bytes are tried.
+    /// Compresses strings longer than 20 bytes.
     Lzf,
-    /// All strings are written as they are.
+    /// Writes all strings uncompressed.
     None,
 }
 
@@ -25,29 +25,28 @@ pub enum Compression {
 const COMPRESSED_ABOVE: usize = 20;
 /// Bytes that compression must save.
 const SAVED_MIN: usize = 4;
-/// Bytes of a value that are written to be counted, at a time.
+/// Chunk size in bytes for measuring a value's encoded length.
 const PART: usize = 64 << 10;
-/// Longest decimal form of an integer that has a short form.
+/// Maximum decimal length of an integer-encodable string.
 const SHORT_DIGITS: usize = 11;
 
-/// See the module.
+/// Encodes RDB records.
 #[derive(Debug)]
 pub struct Encoder {
-    /// Of the file or payload that the pieces go into.
+    /// RDB version of the target file or payload.
     version: u32,
     compression: Compression,
-    /// Made when the first string is long enough, and the place for its output.
+    /// Created on first use; `compressed` is its output buffer.
     compressor: Option<Compressor>,
     compressed: Vec<u8>,
 }
 
 impl Encoder {
-    /// Nothing is written by this.
+    /// Creates an encoder for the default RDB version.
     pub fn new(compression: Compression) -> Self {
         Encoder::of_version(VERSION, compression)
     }
 
-    /// For a file or payload of this version.
     pub(super) fn of_version(version: u32, compression: Compression) -> Self {
         Encoder {
             version,
@@ -57,7 +56,7 @@ impl Encoder {
         }
     }
 
-    /// The beginning of a file.
+    /// Writes the magic string and the version.
     pub fn header(&mut self, out: &mut Vec<u8>) {
         let line = match self.version {
             VALKEY_VERSION_WITH_TIMES => format!("VALKEY{:03}", self.version),
@@ -66,39 +65,39 @@ impl Encoder {
         out.extend_from_slice(line.as_bytes());
     }
 
-    /// Says something of the file: `redis-ver`, `ctime`, `repl-id`, ...
+    /// Writes an AUX field such as `redis-ver`, `ctime` or `repl-id`.
     pub fn aux(&mut self, name: &[u8], value: &[u8], out: &mut Vec<u8>) {
         out.push(opcode::AUX);
         self.bytes(name, out);
         self.bytes(value, out);
     }
 
-    /// A library of functions.
+    /// Writes a function library.
     pub fn function(&mut self, code: &[u8], out: &mut Vec<u8>) {
         out.push(opcode::FUNCTION);
         self.bytes(code, out);
     }
 
-    /// The keys that follow are in database `db`.
+    /// Writes SELECTDB.
     pub fn select(&mut self, db: usize, out: &mut Vec<u8>) {
         out.push(opcode::SELECT);
         length::write(db as u64, out);
     }
 
-    /// So many keys of the database that was selected follow, so many of them with an expiry; for the reader's tables.
+    /// Writes RESIZEDB: the selected database's key count and how many of the keys have a TTL.
     pub fn sizes(&mut self, keys: usize, expiring: usize, out: &mut Vec<u8>) {
         out.push(opcode::SIZES);
         length::write(keys as u64, out);
         length::write(expiring as u64, out);
     }
 
-    /// A key. Its usage is written where it is known.
+    /// Writes a key with its metadata and value.
     pub fn entry(&mut self, entry: Stored<'_>, out: &mut Vec<u8>) {
         self.before_value(entry, out);
         self.value(entry.value, out);
     }
 
-    /// A key without its value.
+    /// Writes a key's metadata, type byte and name.
     pub(super) fn before_value(&mut self, entry: Stored<'_>, out: &mut Vec<u8>) {
         if let Some(at) = entry.expire_at {
             out.push(opcode::EXPIRE_MS);
@@ -119,13 +118,13 @@ impl Encoder {
         self.bytes(entry.key, out);
     }
 
-    /// A value behind its type, as in DUMP payloads.
+    /// Writes a type byte and a value, as in DUMP payloads.
     pub(super) fn typed_value(&mut self, value: ValueRef<'_>, out: &mut Vec<u8>) {
         out.push(self.number_of(value));
         self.value(value, out);
     }
 
-    /// The hash that `value` is, if it is to be stored as Valkey stores times of fields.
+    /// Returns the hash if `value` needs Valkey's field TTL encoding.
     pub(super) fn in_form_of_valkey<'a>(&self, value: ValueRef<'a>) -> Option<&'a Hash> {
         match (self.version, value) {
             (VALKEY_VERSION_WITH_TIMES, ValueRef::Hash(hash)) => hash.nearest_time().map(|_| hash),
@@ -147,7 +146,7 @@ impl Encoder {
         }
     }
 
-    /// Bytes of a value behind its type. They are written in parts, none of which is kept.
+    /// Returns a value's encoded length without the type byte. Encodes in chunks and discards them.
     pub(crate) fn len_of(&mut self, value: ValueRef<'_>) -> usize {
         let (mut at, mut part, mut len) = (Position::default(), Vec::new(), 0);
         loop {
@@ -161,7 +160,7 @@ impl Encoder {
         }
     }
 
-    /// A string that may be an integer.
+    /// Writes a string, integer-encoded if possible.
     pub(super) fn string(&mut self, value: StrRef<'_>, out: &mut Vec<u8>) {
         match value {
             StrRef::Int(n) => {
@@ -173,7 +172,7 @@ impl Encoder {
         }
     }
 
-    /// A string in its shortest form.
+    /// Writes a string in its shortest encoding.
     pub(super) fn bytes(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
         if bytes.len() <= SHORT_DIGITS {
             let is_written = canonical_int(bytes).is_some_and(|n| length::write_int(n, out));

@@ -1,58 +1,52 @@
-//! What can be wrong with bytes that should be an RDB file or a DUMP payload.
+//! Errors from decoding RDB files and DUMP payloads.
 
 use std::borrow::Cow;
 use std::{fmt, io};
 
-/// What is wrong, where, and with which key.
+/// A decode error with its location.
 #[derive(Debug)]
 pub struct Error {
-    /// Bytes of the input before the place where it was noticed.
+    /// Input offset at which the error was detected.
     pub offset: u64,
     /// The key whose value was being read.
     pub key: Option<Vec<u8>>,
-    /// The server that has written the input, if that says so: `Redis 8.10.2`.
+    /// The server that wrote the input, if recorded, such as `Redis 8.10.2`.
     pub writer: Option<String>,
-    /// What is wrong.
     pub flaw: Flaw,
 }
 
-/// What is wrong.
+/// The reason why input could not be decoded.
 #[derive(Debug)]
 pub enum Flaw {
-    /// The input cannot be read.
     Source(io::Error),
-    /// The input ends too early.
     Ended,
-    /// The input does not begin as an RDB file.
+    /// The input lacks the RDB magic string.
     NotRdb,
-    /// A version that nobody here can read.
+    /// The RDB version is unsupported.
     Version(String),
-    /// The bytes are not those that were written.
+    /// The checksum does not match.
     Checksum {
-        /// As the input ends.
         stated: u64,
-        /// As it should end.
         computed: u64,
     },
-    /// Something in it cannot be so.
+    /// The data is malformed.
     Damaged(&'static str),
     /// A collection without elements, which no key can hold.
     Empty,
-    /// It is compressed as a whole, in this way.
+    /// The entire file is compressed with the named algorithm.
     Compressed(&'static str),
-    /// It is right, but holds what there is no place for here: `a stream`.
+    /// Valid data that this server does not support, such as `a Bloom filter`.
     Foreign(Cow<'static, str>),
-    /// No server that is known here stores a value as the type of this number.
+    /// The type byte is not used by any known server.
     UnknownType(u8),
 }
 
 impl Flaw {
-    /// There is no place for `what` here.
     pub(crate) fn foreign(what: impl Into<Cow<'static, str>>) -> Self {
         Flaw::Foreign(what.into())
     }
 
-    /// What there is no place for here, if that is the flaw.
+    /// Describes the unsupported data, if that is the cause.
     fn foreign_value(&self) -> Option<Cow<'_, str>> {
         match self {
             Flaw::Foreign(what) => Some(Cow::Borrowed(what)),
@@ -65,7 +59,7 @@ impl Flaw {
 }
 
 impl Error {
-    /// What is wrong, without the place: the same every time that the same key is in the way.
+    /// Returns the message without the offset, so that repeated failures on one key compare equal.
     pub fn what(&self) -> String {
         let key = self.key.as_ref().map(|key| key.escape_ascii());
         let Some(what) = self.flaw.foreign_value() else {

@@ -1,12 +1,12 @@
-//! Hashes and sets as servers write them whose fields and members may have times to live. Where none has, they are plain ones.
+//! RDB encodings of hashes and sets with field or member TTLs. Values without any TTL load as plain ones.
 //!
 //! ```text
-//!                    one by one                                   in a listpack
-//! Redis 7.4, 8.12    least i64, count, (time, field, value) ...   least i64, (field, value, time) ...   0 = none
-//! Valkey 9.0         count, (field, value, time i64) ...                                               -1 = none
+//!                    plain                                        listpack
+//! Redis 7.4, 8.12    min i64, count, (expiry, field, value) ...   min i64, (field, value, expiry) ...   0 = no TTL
+//! Valkey 9.0         count, (field, value, expiry i64) ...                                             -1 = no TTL
 //! ```
-//! Members of sets stand without a value. What comes one by one in Redis counts from the least time, which release candidates
-//! of 7.4 did not write; that is the same for those without a time.
+//! Set members have no value. In Redis's plain encoding, expiries are relative to `min`. The 7.4 release candidates
+//! omit `min` and store absolute times.
 
 use super::decoder::Decoder;
 use super::error::Flaw;
@@ -16,12 +16,12 @@ use super::parts::{PartWriter, Time};
 use crate::collection::Pairs;
 use crate::{Hash, Listpack, Set, StrRef, Value};
 
-/// Valkey's number for the type of a hash whose fields have times.
+/// Valkey's type byte for a hash with field TTLs.
 pub(crate) const WITH_TIMES_LAST: u8 = 22;
 
 const BEYOND_TIME: Flaw = Flaw::Damaged("a field that lives beyond the end of time");
 
-/// Writes more fields of a hash as Valkey does; true after the last one.
+/// Continues writing a hash in Valkey's encoding. Returns `true` when done.
 pub(super) fn write_with_times_last(hash: &Hash, part_writer: &mut PartWriter<'_>) -> bool {
     if !std::mem::replace(&mut part_writer.at.is_begun, true) {
         part_writer.length(hash.len() as u64);
@@ -34,24 +34,24 @@ pub(super) fn write_with_times_last(hash: &Hash, part_writer: &mut PartWriter<'_
     })
 }
 
-/// As we hold a time: 0 would say that there is none.
+/// Clamps an expiry to at least 1, because 0 means no TTL.
 fn sound(time: i64) -> i64 {
     time.max(1)
 }
 
 impl<I: Input> Decoder<I> {
-    /// Redis, one by one.
+    /// Reads Redis's plain encoding of a hash with TTLs.
     pub(crate) fn hash_with_least_time(&mut self) -> Result<Value, Flaw> {
         let least = i64::from_le_bytes(self.input.array()?);
         self.hash_with_times_from(least)
     }
 
-    /// Release candidates of Redis 7.4, one by one.
+    /// Reads the plain encoding of the Redis 7.4 release candidates.
     pub(crate) fn hash_with_times_first(&mut self) -> Result<Value, Flaw> {
         self.hash_with_times_from(1)
     }
 
-    /// Where the least of the times stands as 1.
+    /// Reads pairs whose expiries are relative, with 1 meaning `min_expiry`.
     fn hash_with_times_from(&mut self, least: i64) -> Result<Value, Flaw> {
         let count = self.count()?;
         let mut pairs = Pairs::new(self, count);
@@ -63,7 +63,6 @@ impl<I: Input> Decoder<I> {
         Ok(pairs.finish())
     }
 
-    /// Valkey.
     pub(crate) fn hash_with_times_last(&mut self) -> Result<Value, Flaw> {
         let count = self.count()?;
         let mut pairs = Pairs::new(self, count);
@@ -75,13 +74,13 @@ impl<I: Input> Decoder<I> {
         Ok(pairs.finish())
     }
 
-    /// Redis, in a listpack.
+    /// Reads Redis's listpack encoding of a hash with TTLs.
     pub(crate) fn hash_listpack_with_least_time(&mut self) -> Result<Value, Flaw> {
         self.skip_least()?;
         self.hash_listpack_with_times()
     }
 
-    /// Release candidates of Redis 7.4, in a listpack.
+    /// Reads the listpack encoding of the Redis 7.4 release candidates.
     pub(crate) fn hash_listpack_with_times(&mut self) -> Result<Value, Flaw> {
         let pack = self.listpack()?;
         match without_times(&pack, 3)? {
@@ -90,7 +89,7 @@ impl<I: Input> Decoder<I> {
         }
     }
 
-    /// Redis, one by one.
+    /// Reads Redis's plain encoding of a set with TTLs.
     pub(crate) fn set_with_least_time(&mut self) -> Result<Value, Flaw> {
         let least = i64::from_le_bytes(self.input.array()?);
         let (mut set, count) = (Set::default(), self.count()?);
@@ -102,7 +101,6 @@ impl<I: Input> Decoder<I> {
         Ok(Value::Set(set))
     }
 
-    /// Valkey.
     pub(crate) fn set_with_times_last(&mut self) -> Result<Value, Flaw> {
         let (mut set, count) = (Set::default(), self.count()?);
         for _ in 0..count {
@@ -113,7 +111,7 @@ impl<I: Input> Decoder<I> {
         Ok(Value::Set(set))
     }
 
-    /// Redis, in a listpack.
+    /// Reads Redis's listpack encoding of a set with TTLs.
     pub(crate) fn set_listpack_with_least_time(&mut self) -> Result<Value, Flaw> {
         self.skip_least()?;
         let pack = self.listpack()?;
@@ -142,7 +140,7 @@ impl<I: Input> Decoder<I> {
         self.input.array::<8>().map(drop)
     }
 
-    /// A time that counts from the least one, which stands as 1; 0 = none.
+    /// Reads a relative expiry: 0 means no TTL and 1 means `min_expiry`.
     fn time_from(&mut self, least: i64) -> Result<Option<i64>, Flaw> {
         Ok(match length::read_plain(&mut self.input)? {
             0 => None,
@@ -158,7 +156,7 @@ impl<I: Input> Decoder<I> {
     }
 }
 
-/// The elements of a listpack without every `width`-th one, which is a time; none if any of them is one indeed.
+/// Removes the expiry, the last of every `width` elements. Returns `None` if any expiry is set.
 fn without_times(pack: &Listpack, width: usize) -> Result<Option<Listpack>, Flaw> {
     if !pack.len().is_multiple_of(width) {
         return Err(Flaw::Damaged("a listpack without all of its times"));

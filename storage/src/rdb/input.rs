@@ -1,46 +1,44 @@
-//! Where bytes come from: a slice, or a stream that is read in large steps and checked on the way.
+//! Decoder inputs: a slice, or a buffered stream that computes the checksum as it goes.
 //!
-//! No length is believed before its bytes are there: memory grows with what has arrived.
+//! Declared lengths are untrusted, so memory is allocated only as data arrives.
 
 use std::io::{self, Read};
 
 use super::crc64::Checksum;
 use super::error::Flaw;
 
-/// Bytes that a stream is asked for at a time.
+/// Read buffer size in bytes.
 const BUFFER: usize = 64 << 10;
-/// What a long string grows by at first; then it doubles.
+/// Initial growth step for a long string, which then doubles.
 const STEP: usize = BUFFER;
-/// Longer strings are refused: the lengths of members and keys in memory have 32 bits, and something beside them.
+/// Maximum string length. In-memory lengths are 32 bits and must also cover headers.
 const STRING_MAX: u64 = (1 << 32) - (1 << 16);
 
 /// A source of bytes.
 pub(crate) trait Input {
-    /// Bytes taken so far.
+    /// Returns the number of bytes consumed.
     fn offset(&self) -> u64;
 
-    /// The next `count` bytes, lent until the next call.
+    /// Reads `count` bytes, which stay valid until the next call.
     fn bytes(&mut self, count: usize) -> Result<&[u8], Flaw>;
 
-    /// The next `count` bytes, owned.
+    /// Reads `count` bytes into a new vector.
     fn owned(&mut self, count: usize) -> Result<Vec<u8>, Flaw> {
         self.bytes(count).map(<[u8]>::to_vec)
     }
 
-    /// The next byte.
     #[inline]
     fn byte(&mut self) -> Result<u8, Flaw> {
         self.array().map(|[byte]| byte)
     }
 
-    /// The next bytes of a known number.
     #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Flaw> {
         self.bytes(N)?.try_into().map_err(|_| Flaw::Ended)
     }
 }
 
-/// The length of a string in memory, if any string here can be so long.
+/// Checks a declared string length and converts it to `usize`.
 #[inline]
 pub(crate) fn string_len(length: u64) -> Result<usize, Flaw> {
     if length > STRING_MAX {
@@ -49,7 +47,7 @@ pub(crate) fn string_len(length: u64) -> Result<usize, Flaw> {
     usize::try_from(length).map_err(|_| Flaw::Damaged("a string beyond the address space"))
 }
 
-/// Bytes that are all there.
+/// An in-memory input.
 #[derive(Debug)]
 pub(crate) struct Slice<'a> {
     rest: &'a [u8],
@@ -57,7 +55,6 @@ pub(crate) struct Slice<'a> {
 }
 
 impl<'a> Slice<'a> {
-    /// All of `bytes`.
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Slice {
             rest: bytes,
@@ -80,25 +77,24 @@ impl Input for Slice<'_> {
     }
 }
 
-/// Bytes that are read, and what they are read from.
+/// A buffered input over a reader.
 #[derive(Debug)]
 pub(crate) struct Stream<R> {
     source: R,
     buffer: Box<[u8]>,
-    /// `buffer[start..end]` is read and not taken yet.
+    /// `buffer[start..end]` has been read but not consumed.
     start: usize,
     end: usize,
-    /// Bytes of the input before `buffer[0]`.
+    /// Input offset of `buffer[0]`.
     before: u64,
-    /// `buffer[..counted]` is in the checksum, and so is everything before it; `counted <= start`.
+    /// The checksum covers the input up to `buffer[checksummed]`; `checksummed <= start`.
     counted: usize,
     checksum: Option<Checksum>,
-    /// What [`Input::bytes`] has lent if it was more than the buffer holds.
+    /// Backs the result of [`Input::bytes`] when it exceeds the buffer.
     long: Vec<u8>,
 }
 
 impl<R: Read> Stream<R> {
-    /// Nothing is read yet.
     pub(crate) fn new(source: R) -> Self {
         Stream {
             source,
@@ -112,23 +108,22 @@ impl<R: Read> Stream<R> {
         }
     }
 
-    /// Nobody will ask for the checksum.
     pub(crate) fn leave_unchecked(&mut self) {
         self.checksum = None;
     }
 
-    /// The checksum of all bytes taken so far, unless nobody wanted it.
+    /// Returns the checksum of the consumed bytes, unless disabled.
     pub(crate) fn checksum(&mut self) -> Option<u64> {
         self.count();
         self.checksum.as_ref().map(Checksum::value)
     }
 
-    /// The bytes that were read but not taken, and the source of those after them.
+    /// Returns the unconsumed buffered bytes and the reader.
     pub(crate) fn into_rest(self) -> (Vec<u8>, R) {
         (self.buffer[self.start..self.end].to_vec(), self.source)
     }
 
-    /// Puts everything taken into the checksum.
+    /// Adds all consumed bytes to the checksum.
     fn count(&mut self) {
         if let Some(checksum) = &mut self.checksum {
             checksum.add(&self.buffer[self.counted..self.start]);
@@ -136,7 +131,7 @@ impl<R: Read> Stream<R> {
         self.counted = self.start;
     }
 
-    /// Reads until the buffer holds `count` bytes that are not taken; it can hold so many.
+    /// Reads until `count` unconsumed bytes are buffered. `count` must fit in the buffer.
     #[cold]
     fn fill(&mut self, count: usize) -> Result<(), Flaw> {
         self.count();

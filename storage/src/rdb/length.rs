@@ -10,18 +10,17 @@
 use super::error::Flaw;
 use super::input::Input;
 
-/// The first byte of an integer of 8 bits; 16 and 32 follow.
+/// Prefix bytes of the special string encodings.
 const INT8: u8 = 0xc0;
 const INT16: u8 = 0xc1;
 const INT32: u8 = 0xc2;
 const COMPRESSED: u8 = 0xc3;
 
-/// What stands where a length is expected.
+/// A decoded length prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Length {
-    /// A length.
     Of(u64),
-    /// A string that is an integer.
+    /// An integer-encoded string.
     Int(i64),
     /// A compressed string.
     Compressed,
@@ -44,7 +43,7 @@ pub(crate) fn read(input: &mut impl Input) -> Result<Length, Flaw> {
     })
 }
 
-/// Reads a length that is nothing else.
+/// Reads a length, rejecting the special string encodings.
 pub(crate) fn read_plain(input: &mut impl Input) -> Result<u64, Flaw> {
     match read(input)? {
         Length::Of(length) => Ok(length),
@@ -67,7 +66,7 @@ pub(crate) fn write(length: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes a string that is an integer; false if it is too large for that.
+/// Writes an integer-encoded string. Returns `false` if `n` exceeds 32 bits.
 pub(crate) fn write_int(n: i64, out: &mut Vec<u8>) -> bool {
     if let Ok(n) = i8::try_from(n) {
         out.push(INT8);
@@ -84,7 +83,7 @@ pub(crate) fn write_int(n: i64, out: &mut Vec<u8>) -> bool {
     true
 }
 
-/// Writes the beginning of a compressed string.
+/// Writes the header of a compressed string.
 pub(crate) fn write_compressed(compressed: usize, original: usize, out: &mut Vec<u8>) {
     out.push(COMPRESSED);
     write(compressed as u64, out);

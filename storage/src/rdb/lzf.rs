@@ -6,21 +6,21 @@
 //! 111ddddd llllllll dddddddd   copy l + 9 bytes from d + 1 bytes back
 //! ```
 
-/// Longest run of bytes as they are.
+/// Maximum length of a literal run.
 const LITERAL_MAX: usize = 32;
-/// Shortest and longest copy.
+/// Minimum and maximum match length.
 const COPY_MIN: usize = 3;
 const COPY_MAX: usize = 264;
-/// Copies of this length and more have a length byte of their own.
+/// Matches of at least this length need an extra length byte.
 const COPY_LONG: usize = 9;
-/// Farthest place to copy from, bytes back.
+/// Maximum match distance in bytes.
 const REACH: usize = 1 << 13;
 const SLOTS_LOG: u32 = 13;
-/// Three bytes of input make at most one copy.
+/// Maximum expansion ratio: three input bytes yield at most one longest match.
 const EXPANSION_MAX: usize = COPY_MAX / 3;
 
-/// Remembers where three bytes were seen last. It is made once for many strings: what older strings left in it is told by
-/// its position.
+/// A hash table of the last position of each 3-byte sequence. It is reused across strings without clearing, because
+/// stale positions are below `base`.
 #[derive(Debug)]
 pub(super) struct Compressor {
     seen: Box<[u32]>,
@@ -38,8 +38,8 @@ impl Default for Compressor {
 }
 
 impl Compressor {
-    /// Appends `input`, compressed to at most `most` bytes, to `out`; false if it does not become that small, and `out` is as
-    /// before.
+    /// Appends the compressed `input` to `out`. Returns `false` and leaves `out` unchanged if the result would exceed
+    /// `max_len` bytes.
     pub(super) fn compress(&mut self, input: &[u8], most: usize, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         let Some(next_base) = self.room_for(input.len()) else {
@@ -53,7 +53,7 @@ impl Compressor {
         fits
     }
 
-    /// False as soon as `out` would become longer than `most`.
+    /// Returns `false` as soon as `out` would exceed `max_len`.
     fn squeeze(&mut self, input: &[u8], most: usize, out: &mut Vec<u8>) -> bool {
         let (mut at, mut literals) = (0, 0);
         while at + COPY_MIN <= input.len() {
@@ -66,7 +66,7 @@ impl Compressor {
             }
             put_literals(&input[literals..at], out);
             put_copy(at - from, len, out);
-            // Some places inside the copy are worth remembering too: what follows them will be looked for.
+            // Also index the last two positions of the match, which help to find later matches.
             let end = at + len;
             for inside in end - 2..end {
                 if inside + COPY_MIN <= input.len() {
@@ -82,7 +82,7 @@ impl Compressor {
         out.len() <= most
     }
 
-    /// Makes room for positions of so many bytes and returns the first one behind them.
+    /// Reserves `len` positions, resetting the table on overflow. Returns the next base.
     fn room_for(&mut self, len: usize) -> Option<u32> {
         let len = u32::try_from(len).ok()?;
         if self.base.checked_add(len).is_none() {
@@ -92,7 +92,7 @@ impl Compressor {
         self.base.checked_add(len)
     }
 
-    /// An earlier place with the same bytes as at `at`, and how many are the same.
+    /// Returns the position and length of an earlier match for the bytes at `at`.
     fn find(&mut self, input: &[u8], at: usize) -> Option<(usize, usize)> {
         let before = self.remember(input, at).checked_sub(self.base)? as usize;
         if at - before > REACH || input[before..before + COPY_MIN] != input[at..at + COPY_MIN] {
@@ -103,7 +103,7 @@ impl Compressor {
         Some((before, pairs.take_while(|(a, b)| a == b).count()))
     }
 
-    /// Notes that the three bytes at `at` are there, and returns what was noted before.
+    /// Indexes the three bytes at `at` and returns the slot's previous position.
     fn remember(&mut self, input: &[u8], at: usize) -> u32 {
         let three = u32::from_le_bytes([input[at], input[at + 1], input[at + 2], 0]);
         let slot = three.wrapping_mul(0x9e37_79b1) >> (32 - SLOTS_LOG);
@@ -128,7 +128,7 @@ fn put_copy(distance: usize, len: usize, out: &mut Vec<u8>) {
     out.push(back as u8);
 }
 
-/// Writes what `input` stands for over `out`; false if it is damaged or does not stand for exactly `len` bytes.
+/// Decompresses `input`, replacing `out`. Returns `false` if it is corrupt or does not yield exactly `len` bytes.
 pub(super) fn decompress(input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
     out.clear();
     if len > input.len().saturating_mul(EXPANSION_MAX) {
@@ -150,7 +150,7 @@ pub(super) fn decompress(input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
     out.len() == len
 }
 
-/// Carries out one run; none if it ends too early or makes more than `most` bytes.
+/// Copies a literal run. Returns `None` if it is truncated or the output would exceed `max_len`.
 fn literals<'a>(run: usize, tail: &'a [u8], most: usize, out: &mut Vec<u8>) -> Option<&'a [u8]> {
     let (bytes, tail) = tail.split_at_checked(run)?;
     if out.len() + run > most {
@@ -160,7 +160,7 @@ fn literals<'a>(run: usize, tail: &'a [u8], most: usize, out: &mut Vec<u8>) -> O
     Some(tail)
 }
 
-/// Carries out one copy; none if it reaches before the start or makes more than `most` bytes.
+/// Copies a back-reference. Returns `None` if it points before the start or the output would exceed `max_len`.
 fn copy<'a>(
     short: usize,
     high: usize,
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
     use crate::Rng;
 
-    /// Bytes that repeat themselves more or less.
+    /// Generates bytes with a random amount of repetition.
     fn sample(rng: &mut Rng) -> Vec<u8> {
         let mut bytes = Vec::new();
         let (len, letters) = (rng.below(20_000), 1 + rng.below(256));

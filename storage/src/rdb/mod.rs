@@ -1,22 +1,23 @@
-//! Redis's format of snapshots: files, replication payloads, and single values in DUMP.
+//! The RDB format: snapshot files, full resync payloads and DUMP payloads.
 //!
 //! ```text
 //! file    | REDIS0010 | aux ... | functions ... | (select db, sizes, key ...) ... | 255 | checksum u64 |
-//! key     | expiry, usage: if it has any | type | name | value |
+//! key     | optional expiry and LRU/LFU | type | name | value |
 //!
-//!   writer ── encoder ── parts ──┐                 ┌── decoder ── reader
-//!        │                       ├── `collection` ──┤      │
-//!     checksum                   │ (one file a type)│   input: slice, stream
-//!                            length, lzf         types: what numbers mean
-//!                                            ziplist, zipmap, expiring, template, module: read only
+//!   writer ── encoder ── incremental ──┐                     ┌── decoder ── reader
+//!        │                             ├─── `collection` ────┤      │
+//!     checksum                         │ (one file per type) │   input: slice, stream
+//!                                  length, lzf            types: type byte dispatch
+//!                                                         ziplist, zipmap, field_ttl, template, module
 //! ```
 //!
-//! We write version 10, which every Redis from 7.0 on and every Valkey reads, 12 where a field of a hash has a time to live,
-//! 14 where there are arrays, 17 where a member of a set has a time to live, and 81 where there are path hashes. We read
-//! everything that is in use. What we do not have (most modules) is refused by name, never dropped. Collections in their packed
-//! form are checked to the last byte before they are kept as they are.
+//! We write version 10, which Redis 7.0+ and every Valkey can load, unless the data needs more: 12 for hash field TTLs,
+//! 14 for arrays, 17 for set member TTLs or no-evict keys, and 81 for path hashes. We read all versions in use.
+//! Unsupported data (most module types) causes an error that names it and is never dropped. Packed encodings are fully
+//! validated before they are used as is.
 //!
-//! Architecture invariant: nothing here knows a clock, an actor or a file; damaged bytes make an error, never a panic.
+//! Architecture invariant: this module does not use clocks, actors or files. Corrupt input causes an error, never a
+//! panic.
 
 mod assembly;
 mod batch;
@@ -53,55 +54,51 @@ pub use reader::{Dropped, Entry, Item, Reader};
 pub use version::{Family, begins_file};
 pub use writer::{Sum, Writer};
 
-/// The type of strings.
+/// The RDB type byte for strings.
 pub(crate) const STRING: u8 = 0;
 
-/// The version that is written where nothing asks for a later one.
+/// The version written unless the data requires a later one.
 pub const VERSION: u32 = 10;
-/// The first version with hashes whose fields have times to live.
+/// The first version with hash field TTLs.
 pub const VERSION_WITH_TIMES: u32 = 12;
-/// The same in Valkey, which stores them otherwise.
+/// The first Valkey version with hash field TTLs, which it encodes differently.
 pub const VALKEY_VERSION_WITH_TIMES: u32 = 80;
 /// The first version with arrays.
 pub const VERSION_WITH_ARRAYS: u32 = 14;
-/// The first version with sets whose members have times to live.
+/// The first version with set member TTLs.
 pub const VERSION_WITH_TIMED_MEMBERS: u32 = 17;
-/// The first version that says which keys are never evicted.
+/// The first version with the no-evict flag.
 pub const VERSION_WITH_KEPT_KEYS: u32 = 17;
 
-/// The version with path hashes. That of Valkey 9.2; a file that Redis's line begins has Redis's types beside them, and Redis and
-/// Valkey refuse it whole.
+/// The version with path hashes, from Valkey 9.2. Under a `REDIS` header it also allows Redis's types; both Redis and
+/// Valkey reject such a file.
 pub const VERSION_WITH_PATH_HASHES: u32 = 81;
 
-/// Whether a checksum is compared (`rdbchecksum`, DEBUG SET-SKIP-CHECKSUM-VALIDATION).
+/// Whether to verify the checksum (`rdbchecksum`, DEBUG SET-SKIP-CHECKSUM-VALIDATION).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verify {
-    /// It must be right.
     Yes,
-    /// Whatever it is.
     No,
 }
 
-/// Files of which versions are read (`rdb-version-check`).
+/// Which RDB versions to accept (`rdb-version-check`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Versions {
-    /// Those that we know.
+    /// Only known versions.
     Known,
-    /// Later ones too, as far as they hold nothing that we do not know.
+    /// Also later versions, provided that they contain only known types.
     Any,
 }
 
-/// What a file must prove before it is believed.
+/// The checks to apply when loading a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Trust {
-    /// Its checksum.
     pub verify: Verify,
-    /// Its version.
     pub versions: Versions,
 }
 
 impl From<Verify> for Trust {
-    /// Only known versions are believed.
+    /// Accepts only known versions.
     fn from(verify: Verify) -> Self {
         let versions = Versions::Known;
         Trust { verify, versions }

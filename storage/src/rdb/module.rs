@@ -1,4 +1,4 @@
-//! Data of modules: whose they are, and the way past those that a key can do without.
+//! Module data in RDB files: identifies module types and skips optional key metadata.
 
 use super::decoder::Decoder;
 use super::error::Flaw;
@@ -6,7 +6,7 @@ use super::input::Input;
 use super::length;
 use crate::Value;
 
-/// The types of the modules that come with Redis 8, and what their values are.
+/// The module types bundled with Redis 8, with descriptions for error messages.
 const KNOWN: [(&str, &str); 8] = [
     ("vectorset", "a vector set"),
     ("ReJSON-RL", "a JSON document"),
@@ -18,12 +18,12 @@ const KNOWN: [(&str, &str); 8] = [
     ("TDIS-TYPE", "a t-digest"),
 ];
 
-/// The type of values of modules.
+/// The RDB type byte for module values.
 pub(crate) const VALUE: u8 = 7;
-/// The name of the module `vectorset` with its version, 0.
+/// The module type ID of `vectorset`, encoding version 0.
 pub(crate) const VECTOR_SET: u64 = 0xbde7_2da2_bb1e_b400;
 
-/// The pieces that data of a module consist of.
+/// Opcodes of the items in module data.
 pub(crate) mod piece {
     pub(crate) const END: u64 = 0;
     pub(crate) const SIGNED: u64 = 1;
@@ -34,7 +34,7 @@ pub(crate) mod piece {
 }
 
 impl<I: Input> Decoder<I> {
-    /// A value of a module: nobody has those here, but for vector sets.
+    /// Reads a module value. Only vector sets are supported.
     pub(super) fn module_value(&mut self) -> Result<Value, Flaw> {
         let id = length::read_plain(&mut self.input)?;
         if id == VECTOR_SET {
@@ -48,7 +48,7 @@ impl<I: Input> Decoder<I> {
         })
     }
 
-    /// What a module has written beside the keys.
+    /// Returns the error for unsupported module AUX data.
     pub(super) fn module_data(&mut self) -> Flaw {
         match length::read_plain(&mut self.input) {
             Ok(id) => Flaw::foreign(format!("data of the module type \"{}\"", module_name(id))),
@@ -56,18 +56,18 @@ impl<I: Input> Decoder<I> {
         }
     }
 
-    /// Passes over what modules have attached to a key; says whether there was anything.
+    /// Skips a key's module metadata. Returns whether there was any.
     pub(super) fn skip_metadata(&mut self) -> Result<bool, Flaw> {
         let count = length::read_plain(&mut self.input)?;
         for _ in 0..count {
-            // Whose it is.
+            // Skip the ID of the metadata's owner.
             self.input.array::<4>()?;
             self.skip_pieces()?;
         }
         Ok(count > 0)
     }
 
-    /// The next piece is of this kind.
+    /// Reads a module opcode and checks that it equals `kind`.
     pub(crate) fn piece(&mut self, kind: u64) -> Result<(), Flaw> {
         match length::read_plain(&mut self.input)? == kind {
             true => Ok(()),
@@ -75,13 +75,13 @@ impl<I: Input> Decoder<I> {
         }
     }
 
-    /// A piece that is a number.
+    /// Reads a module unsigned integer.
     pub(crate) fn number(&mut self) -> Result<u64, Flaw> {
         self.piece(piece::UNSIGNED)?;
         length::read_plain(&mut self.input)
     }
 
-    /// A piece that is a string, in place of what `text` has held.
+    /// Reads a module string, replacing `text`.
     pub(crate) fn piece_text(&mut self, text: &mut Vec<u8>) -> Result<(), Flaw> {
         self.piece(piece::TEXT)?;
         text.clear();
@@ -103,7 +103,7 @@ impl<I: Input> Decoder<I> {
     }
 }
 
-/// Nine characters of six bits each, then ten bits of version.
+/// Decodes the name from a module type ID: nine 6-bit characters followed by a 10-bit version.
 fn module_name(id: u64) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     (0..9)

@@ -1,59 +1,56 @@
-//! Writes keys in parts, so that a long value stops nobody for long.
+//! Incremental RDB encoding, so that a large value does not block the shard for long.
 
 use super::encoder::{Compression, Encoder};
 use super::{Usage, VERSION, expiring, length};
 use crate::db::{Form, Position};
 use crate::{Listpack, Stored, StrRef, ValueRef};
 
-/// Keys as RDB files hold them, one after the other.
+/// Encodes snapshot keys in RDB format.
 #[derive(Debug)]
 pub struct Entries {
     encoder: Encoder,
     usage: UsageKept,
 }
 
-/// Whether files tell how keys were used: only where a policy asks for it, as in Redis.
+/// Whether to save LRU or LFU information. As in Redis, it is saved only if the eviction policy uses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UsageKept {
-    /// They do.
     Yes,
-    /// They do not.
     No,
 }
 
-/// The time to live that stands beside a field or member.
+/// The encoded expiry of a field or member.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Time {
-    /// As Redis writes it: a length before the string.
+    /// Redis: a length-encoded number before the string.
     Before(u64),
-    /// As Valkey does: eight bytes behind it.
+    /// Valkey: eight bytes after the string.
     Behind(i64),
 }
 
 /// Longer strings are never compressed, and may be written in parts.
 const LONG: usize = 256 << 10;
-/// What a string costs beside its bytes.
+/// Work budget charged per string, in addition to its length.
 const PER_STRING: usize = 16;
 
-/// Writes a value string by string until its work is done, and knows where to go on.
+/// Writes a value string by string until the budget runs out, and records where to resume.
 pub(crate) struct PartWriter<'a> {
     encoder: &'a mut Encoder,
-    /// Longer strings are written as they are, in parts.
+    /// Strings longer than this are written uncompressed and in chunks.
     long: usize,
-    /// What is there already.
+    /// The resume point.
     pub(crate) at: &'a mut Position,
-    /// Bytes that may still be looked at.
+    /// Remaining budget in bytes.
     work: &'a mut usize,
     out: &'a mut Vec<u8>,
 }
 
 impl Entries {
-    /// Nothing is written by this.
+    /// Creates an encoder for the default RDB version.
     pub fn new(compression: Compression, usage: UsageKept) -> Self {
         Entries::of_version(VERSION, compression, usage)
     }
 
-    /// For a file of this version.
     pub fn of_version(version: u32, compression: Compression, usage: UsageKept) -> Self {
         Entries {
             encoder: Encoder::of_version(version, compression),
@@ -63,7 +60,7 @@ impl Entries {
 }
 
 impl<'a> PartWriter<'a> {
-    /// Goes on at `at`. See the fields.
+    /// Creates a writer that resumes at `at`.
     pub(super) fn new(
         encoder: &'a mut Encoder,
         long: usize,
@@ -80,7 +77,7 @@ impl<'a> PartWriter<'a> {
         }
     }
 
-    /// Writes a value, behind the number of its type; true once it is there whole.
+    /// Writes a value without its type byte. Returns `true` once it is complete.
     pub(super) fn value(&mut self, value: ValueRef<'_>) -> bool {
         if let Some(hash) = self.encoder.in_form_of_valkey(value) {
             return expiring::write_with_times_last(hash, self);
@@ -107,28 +104,27 @@ impl<'a> PartWriter<'a> {
         }
     }
 
-    /// Whether the work is done.
     pub(crate) fn is_tired(&self) -> bool {
         *self.work == 0
     }
 
-    /// A length or a number.
+    /// Writes a length-encoded number.
     pub(crate) fn length(&mut self, n: u64) {
         length::write(n, self.out);
     }
 
-    /// Bytes that are no string.
+    /// Writes bytes without a length prefix.
     pub(crate) fn raw(&mut self, bytes: &[u8]) {
         *self.work = self.work.saturating_sub(bytes.len());
         self.out.extend_from_slice(bytes);
     }
 
-    /// A string that is short.
+    /// Writes a short string at once, ignoring the budget.
     pub(crate) fn whole_text(&mut self, text: &[u8]) {
         self.encoder.bytes(text, self.out);
     }
 
-    /// Whether the string was written whole; what is left of it comes next.
+    /// Writes a string. Returns `false` if it is incomplete; call again with the same string to resume.
     pub(crate) fn text(&mut self, text: StrRef<'_>) -> bool {
         if self.is_tired() {
             return false;
@@ -155,7 +151,7 @@ impl<'a> PartWriter<'a> {
         true
     }
 
-    /// The same for a listpack that is made for the file: once, in however many parts it is written.
+    /// Like [`PartWriter::text`], for a listpack that `make` builds once and that is kept across calls.
     pub(crate) fn listpack(&mut self, make: impl FnOnce() -> Listpack) -> bool {
         if self.is_tired() {
             return false;
@@ -166,8 +162,8 @@ impl<'a> PartWriter<'a> {
         is_whole
     }
 
-    /// Writes the strings of a table, each with its time if it has one. `bucket` shows those of one bucket and returns the
-    /// cursor of the next.
+    /// Writes a table's strings with their optional expiries. `bucket` visits one bucket and returns the next cursor.
+    /// Returns `true` when done.
     pub(crate) fn buckets(
         &mut self,
         bucket: impl Fn(u64, &mut dyn FnMut(Option<Time>, StrRef<'_>)) -> u64,
@@ -188,7 +184,8 @@ impl<'a> PartWriter<'a> {
         }
     }
 
-    /// String number `index` of a bucket: true if it is there, now or already; nothing follows what `is_cut`.
+    /// Writes the bucket's string number `index`, unless `is_paused`. Returns whether it is complete, now or from an
+    /// earlier call.
     fn next_text(
         &mut self,
         time: Option<Time>,
@@ -202,7 +199,7 @@ impl<'a> PartWriter<'a> {
         if is_cut || index > self.at.skip || self.is_tired() {
             return false;
         }
-        // Something of the string follows at once, so the time is never written twice.
+        // Part of the string is always written next, so the expiry is never repeated.
         if let (Some(Time::Before(time)), 0) = (time, self.at.offset) {
             self.length(time);
         }
@@ -253,7 +250,7 @@ mod tests {
         }
     }
 
-    /// Written in parts of about `work` bytes.
+    /// Encodes a value with a budget of `step` bytes per call. Returns the output and the number of calls.
     fn written(value: ValueRef<'_>, most: usize) -> (Vec<u8>, usize) {
         let mut form = Entries::new(Compression::None, UsageKept::Yes);
         let (mut out, mut at, mut parts) = (Vec::new(), Position::default(), 1);
@@ -273,7 +270,7 @@ mod tests {
         out
     }
 
-    /// A stream with groups, whose pending entries take more than the entries, and with what was given back.
+    /// Builds a stream with groups that have large PELs, including released entries.
     fn stream() -> Stream {
         let (mut stream, limits, count) = (Stream::default(), Thresholds::default(), 600);
         let id = |ms| Id { ms, seq: 0 };
@@ -311,7 +308,7 @@ mod tests {
         for (n, text) in texts.iter().enumerate() {
             array.set((n * n) as u64, text);
             array.seek(n as u64);
-            // Paths of one field and of many, and a long one.
+            // Include paths with one field, paths with many, and a long path.
             let pair = [(text.as_slice(), text.as_slice())].into_iter();
             let path = if n == 500 {
                 text
@@ -347,7 +344,7 @@ mod tests {
             for most in [1, 100, 70_000, usize::MAX] {
                 let (parts, count) = written(value, most);
                 match value {
-                    // The order of a table is the walk's, not the iterator's.
+                    // Scan order differs from iterator order.
                     ValueRef::Set(_) | ValueRef::Hash(_) | ValueRef::PathHash(_) => {
                         let mut restored = parts.clone();
                         let mut expected = in_one_go(value);

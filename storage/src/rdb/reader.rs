@@ -1,4 +1,4 @@
-//! Reads an RDB file of Redis or Valkey piece by piece.
+//! A streaming reader for Redis and Valkey RDB files.
 
 use std::io::Read;
 
@@ -13,16 +13,16 @@ use crate::{Rng, Thresholds, Value};
 
 /// The first version with a checksum at its end.
 const CHECKSUM_SINCE: u32 = 5;
-/// A sound file needs no more ranges of slots than there are slots.
+/// A valid file has no more slot ranges than slots.
 const RANGES_MAX: u64 = 16_384;
 
-/// Bytes of the writer's version that errors repeat.
+/// Maximum bytes of the writer's version to include in errors.
 const VERSION_SHOWN: usize = 32;
 
 const OLD_FUNCTION: &str = "functions of a release candidate of Redis 7.0";
 const COMMAND: &str = "a command between its keys";
 
-/// See the module. Nothing of the source beyond the end of the file is lost, see [`Reader::into_rest`].
+/// Reads an RDB file item by item. Bytes read past its end are available from [`Reader::into_rest`].
 #[derive(Debug)]
 pub struct Reader<R> {
     decoder: Decoder<Stream<R>>,
@@ -31,70 +31,63 @@ pub struct Reader<R> {
     /// Whether a value is being read, so that an error can name the key.
     in_value: bool,
     is_over: bool,
-    /// The server that has written the file, if it has said so.
+    /// The server that wrote the file, from its AUX fields.
     writer: Option<String>,
     dropped: Dropped,
 }
 
-/// What belongs to keys and is not kept: how many had it.
+/// Counts of keys whose attributes were discarded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Dropped {
-    /// What modules have attached to a key.
+    /// Keys that had module metadata.
     pub metadata: u64,
 }
 
-/// A piece of a file.
+/// A decoded RDB record.
 #[derive(Debug)]
 pub enum Item<'a> {
-    /// Something that is said of the file.
+    /// An AUX field.
     Aux {
         /// `redis-ver`, `ctime`, `repl-id`, ...
         name: &'a [u8],
-        /// As text.
         value: &'a [u8],
     },
-    /// A library of functions, as its code.
+    /// The code of a function library.
     Function(&'a [u8]),
-    /// So many keys are said to follow; the number is not to be trusted with memory.
+    /// RESIZEDB size hints. They are untrusted, so do not allocate by them unchecked.
     Sizes {
-        /// The database.
         db: u64,
-        /// All keys.
         keys: u64,
-        /// Those with an expiry.
+        /// Number of keys with a TTL.
         expiring: u64,
     },
-    /// Valkey was taking over slots from another node when it wrote this: keys of these slots may be incomplete.
+    /// Valkey was importing these slots when it wrote the file, so their keys may be incomplete.
     SlotImport {
-        /// The name of the operation.
+        /// The name of the import job.
         job: Vec<u8>,
         /// First and last slot of each range.
         ranges: Vec<(u64, u64)>,
     },
-    /// A key.
     Entry(Entry<'a>),
-    /// Comes last, if there was anything.
+    /// Emitted last, if anything was discarded.
     Dropped(Dropped),
 }
 
 /// A key with its value.
 #[derive(Debug)]
 pub struct Entry<'a> {
-    /// The number of the database.
     pub db: u64,
-    /// The name.
     pub key: &'a [u8],
-    /// What it holds.
     pub value: Value,
-    /// Unix time in milliseconds, perhaps long ago; none = lives for ever.
+    /// Unix time in milliseconds, possibly in the past, or `None` without a TTL.
     pub expire_at: Option<i64>,
-    /// How it was used.
+    /// LRU or LFU information.
     pub usage: Usage,
-    /// Whether it is never evicted.
+    /// Whether the key is exempt from eviction.
     pub is_kept: bool,
 }
 
-/// What came before a key and belongs to it.
+/// Metadata from the opcodes that precede a key.
 #[derive(Debug, Default)]
 struct Attributes {
     expire_at: Option<i64>,
@@ -102,7 +95,7 @@ struct Attributes {
     is_kept: bool,
 }
 
-/// What the next piece is, once its parts are in the reader's buffers.
+/// A parsed record whose strings are still in the reader's buffers.
 enum Piece {
     Aux,
     Function,
@@ -119,7 +112,7 @@ enum Piece {
 }
 
 impl<R: Read> Reader<R> {
-    /// Reads the first line of a file. Collections are packed within `limits`; `rng` seeds their tables.
+    /// Reads the file header. `limits` selects collection encodings and `rng` seeds their hash tables.
     pub fn new(
         source: R,
         limits: &Thresholds,
@@ -148,18 +141,17 @@ impl<R: Read> Reader<R> {
         })
     }
 
-    /// The version of the file.
     pub fn version(&self) -> u32 {
         self.decoder.version.number
     }
 
-    /// Bytes of the file that were read.
+    /// Returns the number of bytes consumed.
     pub fn offset(&self) -> u64 {
         self.decoder.input.offset()
     }
 
-    /// The next piece; none at the end of the file. After an error nothing that follows means anything. Keys without
-    /// elements, which old versions of Redis could write, are passed over.
+    /// Returns the next item, or `None` at the end of the file. Skips empty collections, which old Redis versions could
+    /// write. The reader must not be used after an error.
     pub fn next_item(&mut self) -> Result<Option<Item<'_>>, Error> {
         if self.is_over {
             return Ok(None);
@@ -193,7 +185,7 @@ impl<R: Read> Reader<R> {
         })
     }
 
-    /// What was read from the source beyond the end of the file, and the source.
+    /// Returns the bytes buffered past the end of the file, and the source.
     pub fn into_rest(self) -> (Vec<u8>, R) {
         self.decoder.input.into_rest()
     }
@@ -243,7 +235,7 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// Whether `mark` begins something that belongs to the next key; it is read then.
+    /// Reads an attribute of the next key if `tag` introduces one. Returns whether it did.
     fn attribute(&mut self, mark: u8, attributes: &mut Attributes) -> Result<bool, Flaw> {
         let input = &mut self.decoder.input;
         match (self.decoder.version.family, mark) {
@@ -265,7 +257,7 @@ impl<R: Read> Reader<R> {
         Ok(true)
     }
 
-    /// A key and its value; none if that is a collection without elements.
+    /// Reads a key and its value. Returns `None` for an empty collection.
     fn value(&mut self, kind: u8) -> Result<Option<Value>, Flaw> {
         self.read_key()?;
         self.in_value = true;
@@ -325,7 +317,7 @@ impl<R: Read> Reader<R> {
         let computed = self.decoder.input.checksum();
         let stated = u64::from_le_bytes(self.decoder.input.array()?);
         match computed {
-            // Whoever wrote it was told not to compute one.
+            // The file was written with checksums disabled.
             _ if stated == 0 => Ok(Piece::End),
             Some(computed) if computed != stated => Err(Flaw::Checksum { stated, computed }),
             _ => Ok(Piece::End),

@@ -1,10 +1,10 @@
-//! Compact hashes of Redis 8.10: many have the same fields, whose names are written once. Here they are hashes as all others.
+//! Redis 8.10 compact hashes, which share their field names through templates. They load as ordinary hashes.
 //!
 //! ```text
 //! in DUMP payloads    fields, values            fields    | 0 | listpack |  or  | 1 | count | field ... |
-//! in files            number, values            values    | listpack: number, value ... |  or  | value ... |
+//! in files            template ID, values       values    | listpack: template ID, value ... |  or  | value ... |
 //! ```
-//! In a file the names stand before all keys, each list of them under its number.
+//! In a file, the templates and their IDs precede all keys.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,17 +16,17 @@ use super::length;
 use crate::collection::Pairs;
 use crate::{Listpack, StrRef, Value};
 
-/// The names of the fields of one hash.
+/// The field names of a template.
 type Fields = Arc<[Vec<u8>]>;
-/// Those that a file has named, by their numbers.
+/// A file's templates by ID.
 pub(crate) type Templates = HashMap<u64, Fields>;
 
-/// How names are written.
+/// Encodings of inline field names.
 const IN_LISTPACK: u64 = 0;
 const ONE_BY_ONE: u64 = 1;
 
 impl<I: Input> Decoder<I> {
-    /// Reads names and the number by which the hashes of the file call them.
+    /// Reads a template and registers it under its ID.
     pub(crate) fn read_template(&mut self) -> Result<(), Flaw> {
         let number = length::read_plain(&mut self.input)?;
         let fields = self.fields_one_by_one()?;
@@ -34,14 +34,14 @@ impl<I: Input> Decoder<I> {
         Ok(())
     }
 
-    /// Values in a listpack, behind the names.
+    /// Reads inline field names and a listpack of values.
     pub(crate) fn compact_hash_listpack(&mut self) -> Result<Value, Flaw> {
         let fields = self.fields()?;
         let pack = self.listpack()?;
         self.hash_of_packed_values(&fields, &pack)
     }
 
-    /// Values in a listpack, behind the number of the names.
+    /// Reads a listpack of a template ID and values.
     pub(crate) fn compact_hash_listpack_of_template(&mut self) -> Result<Value, Flaw> {
         let pack = self.listpack()?;
         let number = match pack.iter().next() {
@@ -52,13 +52,13 @@ impl<I: Input> Decoder<I> {
         self.hash_of_packed_values(&fields, &pack)
     }
 
-    /// Values one by one, behind the names.
+    /// Reads inline field names and plain values.
     pub(crate) fn compact_hash(&mut self) -> Result<Value, Flaw> {
         let fields = self.fields()?;
         self.hash_of_values(&fields)
     }
 
-    /// Values one by one, behind the number of the names.
+    /// Reads a template ID and plain values.
     pub(crate) fn compact_hash_of_template(&mut self) -> Result<Value, Flaw> {
         let number = length::read_plain(&mut self.input)?;
         let fields = self.template(Some(number))?;
@@ -84,7 +84,7 @@ impl<I: Input> Decoder<I> {
         (0..count).map(|_| self.owned()).collect()
     }
 
-    /// The first element of `pack` is the number of the names; a payload that holds them itself has one too.
+    /// The first element of `pack` is the template ID, which is present even with inline field names.
     fn hash_of_packed_values(&mut self, fields: &Fields, pack: &Listpack) -> Result<Value, Flaw> {
         if pack.len() != fields.len() + 1 {
             return Err(Flaw::Damaged(

@@ -1,4 +1,4 @@
-//! Files and values go out and come back; damaged ones do not.
+//! Round-trip and corruption tests for RDB files and DUMP payloads.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -15,7 +15,7 @@ mod path_hashes;
 mod timed;
 mod vectors;
 
-/// What a value holds, to be compared.
+/// A value's contents in comparable form.
 #[derive(Debug, Clone, PartialEq)]
 enum Model {
     String(Vec<u8>),
@@ -23,11 +23,11 @@ enum Model {
     Set(Vec<Vec<u8>>),
     Hash(BTreeMap<Vec<u8>, Vec<u8>>),
     Zset(Vec<(Vec<u8>, f64)>),
-    /// The elements, and where the next one goes.
+    /// The elements and the insert cursor.
     Array(Vec<(u64, Vec<u8>)>, Option<u64>),
 }
 
-/// What a value holds, and the name of its encoding.
+/// Returns a value's contents and encoding name.
 fn model(value: ValueRef<'_>) -> (Model, &'static str) {
     match value {
         ValueRef::String(value) => (Model::String(value.to_vec()), "string"),
@@ -84,7 +84,7 @@ fn each(db: &Db, visit: &mut dyn FnMut(Stored<'_>)) {
     }
 }
 
-/// An element of one of six kinds, no two of the same number equal.
+/// Returns the `n`-th distinct element of one of six kinds.
 fn element(kind: usize, n: usize) -> Vec<u8> {
     match kind {
         0 => n.to_string().into_bytes(),
@@ -96,7 +96,7 @@ fn element(kind: usize, n: usize) -> Vec<u8> {
     }
 }
 
-/// One of each collection with `count` elements of a kind.
+/// Builds one collection of each type with `count` elements.
 fn collections(kind: usize, count: usize, rng: &mut Rng) -> Vec<Value> {
     let limits = Thresholds::default();
     let (mut list, mut set) = (List::default(), Set::default());
@@ -104,7 +104,7 @@ fn collections(kind: usize, count: usize, rng: &mut Rng) -> Vec<Value> {
     let mut array = Array::default();
     for n in 0..count {
         let element = element(kind, n);
-        // Side by side, with holes between them, or far apart.
+        // Mix adjacent, nearby and distant indexes.
         array.set([1, 3, LAST / count as u64][n % 3] * n as u64, &element);
         array.seek(n as u64);
         list.push(End::Right, &element, &limits);
@@ -127,7 +127,7 @@ fn collections(kind: usize, count: usize, rng: &mut Rng) -> Vec<Value> {
     ]
 }
 
-/// A database of many shapes of values.
+/// Builds databases with values of many sizes and encodings.
 fn database() -> Databases {
     let mut dbs = Databases::new(3, Layout::Whole, 9);
     dbs.set_now(
@@ -194,7 +194,7 @@ fn strings() -> Vec<Vec<u8>> {
     texts.chain(noise).chain(repeated).collect()
 }
 
-/// A file of all databases, with everything else that a file can hold.
+/// Writes all databases to a file, with AUX fields and a function.
 fn file(dbs: &Databases, compression: Compression, sum: Sum) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), compression, sum);
     writer.aux(b"redis-ver", b"7.4.0").unwrap();
@@ -207,7 +207,7 @@ fn file(dbs: &Databases, compression: Compression, sum: Sum) -> Vec<u8> {
     writer.finish().unwrap()
 }
 
-/// What a reader says of a file, with the databases that it makes.
+/// Loads a file. Returns the databases and the non-key items.
 fn load(source: impl Read, verify: Verify) -> Result<(Databases, Vec<String>), Error> {
     let (limits, mut rng) = (Thresholds::default(), Rng::new(2));
     let mut dbs = Databases::new(16, Layout::Whole, 3);
@@ -230,7 +230,7 @@ fn load(source: impl Read, verify: Verify) -> Result<(Databases, Vec<String>), E
     Ok((dbs, said))
 }
 
-/// A source that gives few bytes at a time.
+/// A reader that limits the bytes returned per call.
 struct Drops<'a>(&'a [u8], usize);
 
 impl Read for Drops<'_> {

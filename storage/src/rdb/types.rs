@@ -1,22 +1,22 @@
-//! What the numbers of types mean. Those of collections say the types themselves; of what is not held the lines here say what it
-//! is, so that its keys are refused by name.
+//! Dispatches on RDB type bytes. Collections register their own types; unsupported types are listed here so that errors
+//! can name them.
 
 use super::decoder::{Decoder, Read};
 use super::input::Input;
 use super::version::{Family, Version};
 use crate::collection::{Collection, with_collections};
 
-/// What stands behind the number of a type.
+/// The handling of an RDB type.
 pub(super) enum Type<I> {
-    /// A value that this function reads.
+    /// A supported type and its decoder.
     Read(Read<I>),
-    /// A value that there is no place for here.
+    /// A known but unsupported type and its description.
     Foreign(&'static str),
 }
 
 macro_rules! readers {
     ($($name:ident $word:literal $read:ident $write:ident $create:ident;)*) => {
-        /// What reads a collection that is stored as the type of this number.
+        /// Returns the collection decoder for a type byte.
         fn reader<I: Input>(number: u8, version: Version) -> Option<Read<I>> {
             None$(.or_else(|| <crate::$name as Collection>::reader(number, version)))*
         }
@@ -25,7 +25,7 @@ macro_rules! readers {
 with_collections!(readers);
 
 impl<I: Input> Type<I> {
-    /// The type of this number; none if nobody has given it away yet.
+    /// Looks up a type byte. Returns `None` if it is unassigned.
     pub(super) fn of(number: u8, version: Version) -> Option<Self> {
         use Family::Redis;
         use Type::Foreign;

@@ -1,12 +1,12 @@
-//! By whom bytes were written, and in which version of the format. Redis and Valkey share versions 1 to 11; what came later has
-//! the same numbers for different things.
+//! RDB versions and server families. Redis and Valkey share versions 1 to 11; later versions give the same bytes
+//! different meanings.
 
 use std::ops::RangeInclusive;
 
 use super::error::Flaw;
 use super::{VALKEY_VERSION_WITH_TIMES, VERSION_WITH_PATH_HASHES, VERSION_WITH_TIMES, Versions};
 
-/// Whose numbers of types and marks are meant.
+/// The server family that defines the type bytes and opcodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Family {
     /// Redis, and Valkey up to 8.
@@ -22,20 +22,20 @@ pub(crate) struct Version {
     pub(crate) number: u32,
 }
 
-/// The first line of a file, bytes.
+/// Length of the file header in bytes.
 pub(crate) const LINE: usize = 9;
-/// What Valkey 9.2 begins a file with that is compressed as a whole; then a version and the number of the compression.
+/// Magic of Valkey 9.2's whole-file compression, followed by a version and an algorithm ID.
 const COMPRESSED: &[u8] = b"VCS";
 
-/// Whether a file that begins with these bytes is one of this format, and none of requests.
+/// Returns whether `start` is the start of an RDB file rather than RESP requests.
 pub fn begins_file(start: &[u8]) -> bool {
     let lines = [b"REDIS".as_slice(), b"VALKEY", COMPRESSED];
     lines.iter().any(|line| start.starts_with(line))
 }
 
 impl Family {
-    /// The version to write for readers of this family, where the data need version `needed`. The families differ only in how
-    /// they store times of fields; what needs a later version Valkey has no place for.
+    /// Returns the version to write for this family when the data requires `needed`. The families differ only in field
+    /// TTL encoding; Valkey cannot load data that needs a later version.
     pub fn version_for(self, needed: u32) -> u32 {
         match (self, needed) {
             (Family::Valkey, VERSION_WITH_TIMES) => VALKEY_VERSION_WITH_TIMES,
@@ -43,7 +43,6 @@ impl Family {
         }
     }
 
-    /// The versions that are read.
     fn read(self) -> RangeInclusive<u32> {
         match self {
             Family::Redis => 1..=17,
@@ -53,7 +52,7 @@ impl Family {
 }
 
 impl Version {
-    /// The version that the first line of a file states.
+    /// Parses a file header.
     pub(crate) fn of_line(line: &[u8; LINE], accepted: Versions) -> Result<Self, Flaw> {
         if line.starts_with(COMPRESSED) {
             return Err(Flaw::Compressed(match line[COMPRESSED.len() + 1] {
@@ -81,7 +80,7 @@ impl Version {
             .ok_or_else(|| Flaw::Version(text.escape_default().to_string()))
     }
 
-    /// The version that a DUMP payload states, which names no family; none if it is not read.
+    /// Infers the family from a DUMP payload's version. Returns `None` if the version is unsupported.
     pub(crate) fn of_payload(number: u32) -> Option<Self> {
         let families = [Family::Redis, Family::Valkey].into_iter();
         let mut versions = families.map(|family| Version { family, number });

@@ -1,4 +1,4 @@
-//! Writes an RDB file into an `io::Write`, piece by piece, with the checksum at its end.
+//! A streaming RDB file writer over `io::Write`.
 
 use std::io::{self, Write};
 
@@ -6,10 +6,10 @@ use super::crc64::Checksum;
 use super::encoder::{Compression, Encoder};
 use crate::Stored;
 
-/// Bytes that are collected before they are written.
+/// Write buffer size in bytes.
 const BUFFER: usize = 64 << 10;
 
-/// See the module. What was written is a file only after [`Writer::finish`].
+/// Writes an RDB file, which is valid only after [`Writer::finish`].
 #[derive(Debug)]
 pub struct Writer<W> {
     out: W,
@@ -19,22 +19,21 @@ pub struct Writer<W> {
     written: u64,
 }
 
-/// Whether a file ends with its checksum (`rdbchecksum`); it costs little.
+/// Whether to compute the trailing checksum (`rdbchecksum`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sum {
-    /// It does.
     Crc64,
-    /// It ends with zeros.
+    /// Writes zeros instead of a checksum.
     Zeros,
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins a file for keys none of which is a hash with times.
+    /// Starts a file in the default version, which cannot hold field TTLs.
     pub fn new(out: W, compression: Compression, sum: Sum) -> Self {
         Writer::of_version(super::VERSION, out, compression, sum)
     }
 
-    /// Begins a file of the version that [`crate::Databases::rdb_version`] says.
+    /// Starts a file. `version` comes from [`crate::Databases::rdb_version`].
     pub fn of_version(version: u32, out: W, compression: Compression, sum: Sum) -> Self {
         let mut writer = Writer {
             out,
@@ -47,48 +46,48 @@ impl<W: Write> Writer<W> {
         writer
     }
 
-    /// Says something of the file.
+    /// Writes an AUX field.
     pub fn aux(&mut self, name: &[u8], value: &[u8]) -> io::Result<()> {
         self.encoder.aux(name, value, &mut self.buffer);
         self.write_if_full()
     }
 
-    /// A library of functions.
+    /// Writes a function library.
     pub fn function(&mut self, code: &[u8]) -> io::Result<()> {
         self.encoder.function(code, &mut self.buffer);
         self.write_if_full()
     }
 
-    /// The keys that follow are in database `db`, so many of them, so many with an expiry.
+    /// Selects database `db` and writes its size hints.
     pub fn select(&mut self, db: usize, keys: usize, expiring: usize) -> io::Result<()> {
         self.encoder.select(db, &mut self.buffer);
         self.encoder.sizes(keys, expiring, &mut self.buffer);
         self.write_if_full()
     }
 
-    /// A key of the database that was selected.
+    /// Writes a key of the selected database.
     pub fn entry(&mut self, entry: Stored<'_>) -> io::Result<()> {
         self.encoder.entry(entry, &mut self.buffer);
         self.write_if_full()
     }
 
-    /// Pieces that another [`Encoder`] has made. They may leave another database selected.
+    /// Writes records produced by another [`Encoder`]. They may change the selected database.
     pub fn pieces(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.write_buffer()?;
         self.write(bytes)
     }
 
-    /// Bytes of the file so far.
+    /// Returns the file size so far in bytes.
     pub fn len(&self) -> u64 {
         self.written + self.buffer.len() as u64
     }
 
-    /// Never: a file begins with its version.
+    /// Always returns `false`, because the header is written first.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Ends the file and hands its place back.
+    /// Writes the EOF opcode and the checksum, and returns the underlying writer.
     pub fn finish(mut self) -> io::Result<W> {
         self.buffer.push(super::tag::opcode::END);
         self.write_buffer()?;
@@ -108,7 +107,7 @@ impl<W: Write> Writer<W> {
     fn write_buffer(&mut self) -> io::Result<()> {
         let mut buffer = std::mem::take(&mut self.buffer);
         let outcome = self.write(&buffer);
-        // A huge value has made the buffer huge; the next ones need not keep it so.
+        // Release the memory that a large value may have added to the buffer.
         buffer.clear();
         buffer.shrink_to(BUFFER * 2);
         self.buffer = buffer;

@@ -1,9 +1,9 @@
-//! Ziplists, what listpacks were before Redis 7.0.
+//! Reads ziplists, which listpacks replaced in Redis 7.0.
 //!
 //! ```text
-//! | bytes in all u32 | offset of the last element u32 | elements u16, 65535 = count them | element ... | 0xff |  little endian
+//! | total bytes u32 | tail offset u32 | element count u16, 65535 = unknown | element ... | 0xff |  little endian
 //!
-//! element   | length of the element before: u8, or 254 and u32 | kind, and length or value | the rest of it |
+//! element   | prevlen: u8, or 254 and u32 | encoding, with length or value | data |
 //!
 //! 00llllll                    string below 64 bytes          11000000 i16     11010000 i32     11100000 i64
 //! 01llllll llllllll           string below 16384 bytes       11110000 i24     11111110 i8
@@ -14,12 +14,11 @@ use crate::Listpack;
 
 const HEADER: usize = 10;
 const END: u8 = 0xff;
-/// The length of the element before has five bytes.
+/// Marker of a five-byte prevlen.
 const LONG_BEFORE: u8 = 254;
-/// The header does not say how many.
 const MANY: u16 = u16::MAX;
 
-/// The elements of a ziplist; none if any byte of it is not as Redis would have written it.
+/// Converts a ziplist to a listpack. Returns `None` if it is malformed.
 pub(crate) fn to_listpack(bytes: &[u8]) -> Option<Listpack> {
     let total = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
     let tail = u32::from_le_bytes(*bytes.get(4..)?.first_chunk()?) as usize;
@@ -38,7 +37,7 @@ pub(crate) fn to_listpack(bytes: &[u8]) -> Option<Listpack> {
     (at + 1 == total && tail == last && is_stated).then(|| elements.into_iter().collect())
 }
 
-/// An element, which may have to be printed first.
+/// A decoded element; integers are formatted as strings.
 enum Element<'a> {
     Int(Box<str>),
     Bytes(&'a [u8]),
@@ -53,7 +52,7 @@ impl AsRef<[u8]> for Element<'_> {
     }
 }
 
-/// The element at the beginning of `bytes`, and its length there. The one before it has `before` bytes.
+/// Decodes the first element of `bytes` and checks its prevlen. Returns it with its encoded size.
 fn element(bytes: &[u8], before: usize) -> Option<(Element<'_>, usize)> {
     let (stated, head) = match bytes.split_first()? {
         (&LONG_BEFORE, rest) => (u32::from_le_bytes(*rest.first_chunk()?) as usize, 5),
@@ -80,7 +79,7 @@ fn element(bytes: &[u8], before: usize) -> Option<(Element<'_>, usize)> {
     Some((Element::Bytes(string), head + 1 + width + len))
 }
 
-/// The integer of this kind at the beginning of `rest`, and its bytes there.
+/// Decodes an integer with encoding `kind` from `rest`. Returns it with its width in bytes.
 fn int(kind: u8, rest: &[u8]) -> Option<(i64, usize)> {
     let width = match kind {
         0xfe => 1,
@@ -102,7 +101,7 @@ pub(crate) mod tests {
     use crate::entry::canonical_int;
     use crate::{Rng, StrRef};
 
-    /// A ziplist as Redis writes it.
+    /// Encodes a ziplist as Redis does.
     pub(in crate::rdb) fn ziplist(elements: &[&[u8]]) -> Vec<u8> {
         let (mut bytes, mut before, mut last) = (vec![0; HEADER], 0, HEADER);
         for element in elements {

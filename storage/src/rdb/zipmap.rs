@@ -10,10 +10,10 @@
 use crate::Listpack;
 
 const END: u8 = 255;
-/// A length of four bytes follows, or the number of pairs is not said.
+/// Marks a four-byte length, or an unknown pair count.
 const LONG: u8 = 254;
 
-/// Fields and values in turn; none if the bytes are no zipmap.
+/// Converts a zipmap to a listpack of alternating fields and values. Returns `None` if it is malformed.
 pub(crate) fn to_listpack(bytes: &[u8]) -> Option<Listpack> {
     let (&stated, mut rest) = bytes.split_first()?;
     let mut elements = Vec::new();

@@ -27,7 +27,7 @@ fn all(set: &Set) -> BTreeSet<Vec<u8>> {
     set.iter().map(StrRef::to_vec).collect()
 }
 
-/// A member of the kind that a round of the model test likes: short integers, any integers, words, long words.
+/// Returns a random member. `kind` selects small integers, any integers, short strings, long strings, or a mix.
 fn dice(rng: &mut Rng, kind: usize) -> Vec<u8> {
     let n = rng.bits();
     match if kind < 4 { kind } else { rng.below(4) } {
@@ -287,7 +287,7 @@ fn packed_bytes_of_others_are_checked_and_limited() {
 fn members_are_cheap() {
     assert!(size_of::<Set>() <= 16);
     assert!(of(0..10).memory(0) <= 32, "{}", of(0..10).memory(0));
-    // So many fill the last segment of the table nearly whole.
+    // This count nearly fills the table's last segment.
     const MANY: usize = 86_000;
     let members = || (0..MANY).map(|n| format!("member:{n:05}"));
     let per_member = of(members()).memory(0) / MANY;

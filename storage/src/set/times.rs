@@ -1,11 +1,11 @@
-//! Times to live of members. Times are Unix time in milliseconds.
+//! Member TTL operations on sets. Expiries are Unix time in milliseconds.
 //!
-//! A set that has or had such members is a [`Hash`] of fields without values, whose times do all the work.
+//! A set that has ever had a member TTL is stored as a [`Hash`] with empty values, and reuses its field TTLs.
 
 use super::{Form, Set};
 use crate::{Hash, Rng, StrRef, Thresholds};
 
-/// The limits of sets, for the hash that holds one.
+/// Returns thresholds that apply the set limits to the backing hash.
 pub(super) fn limits_of(limits: &Thresholds) -> Thresholds {
     Thresholds {
         hash_max_listpack_entries: limits.set_max_listpack_entries,
@@ -15,8 +15,8 @@ pub(super) fn limits_of(limits: &Thresholds) -> Thresholds {
 }
 
 impl Set {
-    /// Number of members whose time is not up. [`Set::len`] counts the others too, until somebody takes them out; nobody else
-    /// shows them.
+    /// Returns the number of unexpired members. [`Set::len`] also counts expired ones not yet removed, which reads
+    /// hide.
     pub fn living(&self) -> usize {
         match &self.0 {
             Form::Timed(members) => members.living(),
@@ -24,12 +24,12 @@ impl Set {
         }
     }
 
-    /// The nearest time of a member; none if no member has one.
+    /// Returns the earliest member expiry, if any.
     pub fn nearest_time(&self) -> Option<i64> {
         self.timed()?.nearest_time()
     }
 
-    /// When the time of a member is up: `None` = no such member, `Some(None)` = never.
+    /// Returns a member's expiry, `Some(None)` without a TTL, or `None` for a missing member.
     pub fn time(&self, member: &[u8]) -> Option<Option<i64>> {
         match &self.0 {
             Form::Timed(members) => members.time(member),
@@ -37,7 +37,7 @@ impl Set {
         }
     }
 
-    /// Gives a member another time, if it is there. Call [`crate::Db::note_times`] afterwards.
+    /// Sets a member's expiry, if the member exists. Call [`crate::Db::update_field_expiry`] afterwards.
     pub fn set_time(
         &mut self,
         member: &[u8],
@@ -56,7 +56,7 @@ impl Set {
         }
     }
 
-    /// As [`Set::scan`], with the times, and with the members whose time is up.
+    /// Like [`Set::scan`], but includes expiries and expired members.
     pub fn scan_all(&self, cursor: u64, visit: &mut dyn FnMut(StrRef<'_>, Option<i64>)) -> u64 {
         match &self.0 {
             Form::Timed(members) => {
@@ -66,7 +66,7 @@ impl Set {
         }
     }
 
-    /// The members, if some have or had times.
+    /// Returns the backing hash, if the set has ever had a member TTL.
     pub(crate) fn timed(&self) -> Option<&Hash> {
         match &self.0 {
             Form::Timed(members) => Some(members),
@@ -74,7 +74,6 @@ impl Set {
         }
     }
 
-    /// See [`Set::timed`].
     pub(crate) fn timed_mut(&mut self) -> Option<&mut Hash> {
         match &mut self.0 {
             Form::Timed(members) => Some(members),
@@ -85,7 +84,7 @@ impl Set {
     fn become_timed(&mut self, limits: &Thresholds, rng: &mut Rng) {
         let (mut members, limits) = (Hash::default(), limits_of(limits));
         let longest = match &self.0 {
-            // All members of a table might be as short.
+            // A table stays a table, even if its members are short.
             Form::Table(_) => usize::MAX,
             _ => self.iter().map(StrRef::len).max().unwrap_or(0),
         };

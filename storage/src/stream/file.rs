@@ -1,17 +1,17 @@
-//! Streams in RDB files and DUMP payloads, and as the requests that make them.
+//! Stream encoding in RDB files and DUMP payloads.
 //!
 //! ```text
-//! count, (ID of the node, listpack) ...                                    node/listpack.rs
-//! entries, last ID                             | first ID, highest deleted, ever added               since 19
-//! count, groups: name, last ID                 | entries read                                        since 19
-//!                pending: ID, time, deliveries
-//!                consumers: name, seen         | active                                              since 21
-//!                           IDs of what is pending
-//!                                              | given back: IDs                                     since 27
-//!                                              | producers: limits, names, counts                    since 26
+//! count, (node ID, listpack) ...                                           node/listpack.rs
+//! length, last ID                              | first ID, max deleted ID, entries added             since type 19
+//! count, groups: name, last ID                 | entries read                                        since type 19
+//!                PEL: ID, time, deliveries
+//!                consumers: name, seen time    | active time                                         since type 21
+//!                           pending IDs
+//!                                              | released (XNACK) IDs                                since type 27
+//!                                              | producers: limits, idempotency IDs, counters        since type 26
 //! ```
-//! We write 19, which every Redis from 7.0 on and every Valkey reads, and only where it would lose what was given back or what
-//! producers have sent, 27, which Redis reads from 8.8 on. When a consumer was last active is in neither: it counts as seen.
+//! We write type 19, which Redis 7.0+ and every Valkey can load. Only streams with released entries or producer state
+//! use type 27, which needs Redis 8.8. Type 19 has no consumer active time, so it loads as the seen time.
 
 use std::borrow::Cow;
 
@@ -28,18 +28,18 @@ use crate::rdb::parts::PartWriter;
 use crate::rdb::version::{Family, Version};
 use crate::{StrRef, Value};
 
-/// Types, by what they have brought.
+/// RDB type bytes, named after the feature that each added.
 const FIRST: u8 = 15;
 const WITH_COUNTS: u8 = 19;
 const WITH_ACTIVITY: u8 = 21;
 const WITH_PRODUCERS: u8 = 26;
 const WITH_RELEASED: u8 = 27;
 
-/// What nobody knows, among the counts of entries read.
+/// Encodes an unknown `entries_read`.
 const UNKNOWN: u64 = u64::MAX;
 
 impl Collection for Stream {
-    /// Nodes and pending entries.
+    /// Counts nodes, groups and pending entries.
     fn size(&self) -> usize {
         let pending = self.groups().map(|(_, group)| 1 + group.pending_count());
         self.node_count() + pending.sum::<usize>()
@@ -155,7 +155,7 @@ impl Stream {
     }
 }
 
-/// A group in parts: its head, what is pending, its consumers, what was given back.
+/// Continues writing a group: header, PEL, consumers, released entries. Returns `true` when done.
 fn write_group(name: &[u8], group: &Group, number: u8, part_writer: &mut PartWriter<'_>) -> bool {
     if part_writer.at.skip == 0 {
         if !part_writer.text(StrRef::Bytes(name)) {
@@ -185,7 +185,7 @@ fn write_group(name: &[u8], group: &Group, number: u8, part_writer: &mut PartWri
         part_writer.length(group.consumer_count() as u64);
         (part_writer.at.skip, part_writer.at.after) = (2, None);
     }
-    // Two steps for each: its head, and what it has.
+    // Each consumer takes two steps: its header, then its pending IDs.
     for (index, (id, consumer)) in group
         .numbered()
         .enumerate()
@@ -232,7 +232,7 @@ const GROUP: Flaw = Flaw::Damaged("a stream with a group that is damaged");
 const PRODUCER: Flaw = Flaw::Damaged("a stream with a producer that is damaged");
 
 impl<I: Input> Decoder<I> {
-    /// A stream as the type `NUMBER` holds it.
+    /// Reads a stream of RDB type `TYPE`.
     fn stream<const NUMBER: u8>(&mut self) -> Result<Value, Flaw> {
         let mut stream = Stream::default();
         for _ in 0..length::read_plain(&mut self.input)? {
@@ -274,7 +274,7 @@ impl<I: Input> Decoder<I> {
         }
         let (mut added, mut max_deleted_id) = (len, Id::MIN);
         if number >= WITH_COUNTS {
-            // Which entry is the first is seen better than believed.
+            // Ignore the stored first ID; it is recomputed below.
             self.id()?;
             max_deleted_id = self.id()?;
             added = length::read_plain(&mut self.input)?;
@@ -360,14 +360,14 @@ impl<I: Input> Decoder<I> {
         }
         known.added = length::read_plain(&mut self.input)?;
         known.duplicates = length::read_plain(&mut self.input)?;
-        // Most streams have none, and say so.
+        // Most streams have only default producer state; skip the allocation.
         if known.added > 0 || known.is_worth_keeping() {
             *stream.producers_mut() = known;
         }
         Ok(())
     }
 
-    /// An ID as two numbers.
+    /// Reads an ID stored as two lengths.
     fn id(&mut self) -> Result<Id, Flaw> {
         let ms = length::read_plain(&mut self.input)?;
         let seq = length::read_plain(&mut self.input)?;

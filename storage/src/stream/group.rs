@@ -1,4 +1,4 @@
-//! Consumer groups: how far each has read, who reads in it, and which entries were delivered and not acknowledged yet.
+//! Consumer groups: the read position, the consumers and the pending entries list (PEL).
 
 use std::collections::BTreeSet;
 use std::collections::btree_map::{self, BTreeMap};
@@ -7,36 +7,34 @@ use std::sync::Arc;
 
 use super::Id;
 
-/// A group of consumers, each of whom gets other entries.
+/// A consumer group.
 ///
-/// Invariant: the pending entries with an owner are those that the consumers list, each once.
+/// Invariant: each pending entry with an owner is listed by exactly that consumer, and consumers list no other entries.
 #[derive(Debug, Clone, Default)]
 pub struct Group {
     /// The last entry that was delivered.
     pub last_id: Id,
-    /// How many entries of all that were ever added were read; none = nobody can tell.
+    /// The number of entries that the group has read, or `None` if unknown.
     pub entries_read: Option<u64>,
     pending: BTreeMap<Id, Pending>,
-    /// Made when somebody first asks for it.
+    /// The PEL ordered by delivery time, built on first use.
     by_age: Option<Box<ByAge>>,
     names: BTreeMap<Arc<[u8]>, ConsumerId>,
     consumers: Vec<Option<Consumer>>,
-    /// Numbers of consumers that were deleted.
+    /// Reusable IDs of deleted consumers.
     free: Vec<ConsumerId>,
 }
 
-/// The number of a consumer in its group; good until it is deleted.
+/// A consumer's index within its group, valid until the consumer is deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ConsumerId(u32);
 
-/// Who reads in a group.
 #[derive(Debug, Clone)]
 pub struct Consumer {
-    /// Its name.
     pub name: Arc<[u8]>,
-    /// When it last asked for something, Unix time in milliseconds.
+    /// Time of the last attempted read or claim, as Unix time in milliseconds.
     pub seen_ms: i64,
-    /// When it last got something; none = never.
+    /// Time of the last successful read or claim, if any.
     pub active_ms: Option<i64>,
     pending: BTreeSet<Id>,
 }
@@ -44,17 +42,17 @@ pub struct Consumer {
 /// An entry that was delivered and not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pending {
-    /// Who has it; none = it was given back, and anybody may take it.
+    /// The owning consumer, or `None` if the entry was released (XNACK).
     pub owner: Option<ConsumerId>,
-    /// When it was delivered last, Unix time in milliseconds; 0 if it was given back.
+    /// Last delivery as Unix time in milliseconds, or 0 if the entry was released.
     pub delivered_ms: i64,
-    /// How often it was delivered.
+    /// The delivery count.
     pub deliveries: u64,
-    /// Its place among those delivered in the same millisecond.
+    /// Orders deliveries within the same millisecond.
     turn: u64,
 }
 
-/// Pending entries in the order in which they were delivered last.
+/// Pending entries ordered by last delivery.
 #[derive(Debug, Clone, Default)]
 struct ByAge {
     order: BTreeMap<(i64, u64), Id>,
@@ -70,14 +68,13 @@ impl ByAge {
 }
 
 impl Consumer {
-    /// How many entries it has not acknowledged.
+    /// Returns the size of the consumer's PEL.
     pub fn pending_count(&self) -> usize {
         self.pending.len()
     }
 }
 
 impl Pending {
-    /// An entry in the hands of `owner`.
     pub fn new(owner: Option<ConsumerId>, delivered_ms: i64, deliveries: u64) -> Self {
         Pending {
             owner,
@@ -89,7 +86,7 @@ impl Pending {
 }
 
 impl Group {
-    /// A group that has read up to `last_id`.
+    /// Creates a group that has read up to `last_id`.
     pub fn new(last_id: Id, entries_read: Option<u64>) -> Self {
         Group {
             last_id,
@@ -98,30 +95,29 @@ impl Group {
         }
     }
 
-    /// How many entries were delivered and not acknowledged.
+    /// Returns the size of the group's PEL.
     pub fn pending_count(&self) -> usize {
         self.pending.len()
     }
 
-    /// How many of them nobody has.
+    /// Returns the number of pending entries without an owner.
     pub fn released_count(&self) -> usize {
         let owned = self.consumers().map(Consumer::pending_count);
         self.pending.len() - owned.sum::<usize>()
     }
 
-    /// A pending entry.
     pub fn pending(&self, id: Id) -> Option<Pending> {
         self.pending.get(&id).copied()
     }
 
-    /// The first pending entry and the last.
+    /// Returns the lowest and highest pending IDs.
     pub fn pending_ends(&self) -> Option<(Id, Id)> {
         let (first, _) = self.pending.first_key_value()?;
         let (last, _) = self.pending.last_key_value()?;
         Some((*first, *last))
     }
 
-    /// Pending entries in order, all or those of one consumer.
+    /// Iterates over the pending entries in `ids`, optionally only those of one consumer.
     pub fn pending_in(
         &self,
         ids: RangeInclusive<Id>,
@@ -144,7 +140,7 @@ impl Group {
         all.chain(own.filter_map(|id| Some((*id, self.pending(*id)?))))
     }
 
-    /// Puts a pending entry in, or in the place of what was known of it.
+    /// Inserts or replaces a pending entry.
     pub fn deliver(&mut self, id: Id, mut pending: Pending) {
         let old = self.pending.get(&id).copied();
         if let (Some(by_age), Some(old)) = (&mut self.by_age, old) {
@@ -166,7 +162,7 @@ impl Group {
         }
     }
 
-    /// An entry is pending no more; returns what was known of it.
+    /// Removes an entry from the PEL and returns it.
     pub fn acknowledge(&mut self, id: Id) -> Option<Pending> {
         let pending = self.pending.remove(&id)?;
         if let Some(by_age) = &mut self.by_age {
@@ -178,13 +174,13 @@ impl Group {
         Some(pending)
     }
 
-    /// Nobody has this entry any more: whoever asks for entries to take over gets it before all that somebody has.
+    /// Clears an entry's owner, so that it is claimed before any owned entry.
     pub fn release(&mut self, id: Id, deliveries: u64) {
         self.index_by_age();
         self.deliver(id, Pending::new(None, 0, deliveries));
     }
 
-    /// Pending entries that were delivered no later than `before_ms`, longest ago first. [`Group::index_by_age`] comes before.
+    /// Iterates over the entries delivered at or before `before_ms`, oldest first. Call [`Group::index_by_age`] first.
     pub fn idle(&self, before_ms: i64) -> impl Iterator<Item = Id> {
         let by_age = self.by_age.iter();
         by_age.flat_map(move |by_age| {
@@ -193,7 +189,7 @@ impl Group {
         })
     }
 
-    /// From now on it is known in which order entries were delivered. Only those who take entries over need to know.
+    /// Builds the delivery time index, which only claiming needs. It is maintained from then on.
     pub fn index_by_age(&mut self) {
         if self.by_age.is_none() {
             let mut by_age = Box::<ByAge>::default();
@@ -204,19 +200,19 @@ impl Group {
         }
     }
 
-    /// Entries that nobody has, in the order in which they were given back.
+    /// Iterates over the released entries in release order.
     pub(super) fn released(&self) -> impl Iterator<Item = Id> {
-        // They count as delivered at the beginning of time.
+        // Released entries have delivery time 0.
         let first = self.idle(0);
         first.filter(|id| self.pending[id].owner.is_none())
     }
 
-    /// The number of the consumer of this name.
+    /// Looks up a consumer by name.
     pub fn find(&self, name: &[u8]) -> Option<ConsumerId> {
         self.names.get(name).copied()
     }
 
-    /// Adds a consumer; none if there is one of this name.
+    /// Adds a consumer. Returns `None` if the name exists.
     pub fn add_consumer(&mut self, name: &[u8], seen_ms: i64) -> Option<ConsumerId> {
         let btree_map::Entry::Vacant(place) = self.names.entry(name.into()) else {
             return None;
@@ -235,7 +231,7 @@ impl Group {
         Some(*place.insert(id))
     }
 
-    /// Deletes a consumer with all that it has not acknowledged; returns how many entries these were.
+    /// Deletes a consumer and its pending entries. Returns the number of those entries.
     pub fn delete_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let id = self.names.remove(name)?;
         let consumer = self.consumers[id.0 as usize].take()?;
@@ -246,33 +242,30 @@ impl Group {
         Some(consumer.pending.len())
     }
 
-    /// A consumer.
     pub fn consumer(&self, id: ConsumerId) -> Option<&Consumer> {
         self.consumers.get(id.0 as usize)?.as_ref()
     }
 
-    /// A consumer.
     pub fn consumer_mut(&mut self, id: ConsumerId) -> Option<&mut Consumer> {
         self.consumers.get_mut(id.0 as usize)?.as_mut()
     }
 
-    /// All consumers by name.
+    /// Iterates over the consumers in name order.
     pub fn consumers(&self) -> impl Iterator<Item = &Consumer> {
         self.names.values().filter_map(|id| self.consumer(*id))
     }
 
-    /// All consumers by name, with their numbers.
+    /// Iterates over the consumers and their IDs in name order.
     pub(super) fn numbered(&self) -> impl Iterator<Item = (ConsumerId, &Consumer)> {
         let names = self.names.values();
         names.filter_map(|id| Some((*id, self.consumer(*id)?)))
     }
 
-    /// How many consumers there are.
     pub fn consumer_count(&self) -> usize {
         self.names.len()
     }
 
-    /// Bytes on the heap, about.
+    /// Returns approximate heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
         const PENDING: usize = size_of::<(Id, Pending)>() + size_of::<Id>();
         const AGED: usize = size_of::<((i64, u64), Id)>();
@@ -283,10 +276,10 @@ impl Group {
     }
 }
 
-/// What the name of a consumer takes beside its bytes: two counters, and its place in the index.
+/// Overhead per consumer name: the `Arc` counters and the map entry.
 const NAME: usize = 16 + size_of::<(Arc<[u8]>, ConsumerId)>();
 
-/// Bytes of a tree that holds so many: its nodes are three quarters full.
+/// Estimates the memory of a B-tree with `bytes` of data, assuming that its nodes are three quarters full.
 pub(super) fn filled(bytes: usize) -> usize {
     bytes * 4 / 3
 }

@@ -2,25 +2,25 @@
 
 use std::fmt;
 
-/// When an entry was added, and which of that millisecond it is. Ordered as entries are.
+/// A stream entry ID, ordered by time and then by sequence number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Id {
-    /// Unix time in milliseconds, or what the client said.
+    /// Unix time in milliseconds, or a value chosen by the client.
     pub ms: u64,
-    /// Its number among those of the millisecond.
+    /// Sequence number within the millisecond.
     pub seq: u64,
 }
 
 impl Id {
-    /// Before the first that an entry can have.
+    /// `0-0`, which is below every valid entry ID.
     pub const MIN: Id = Id { ms: 0, seq: 0 };
-    /// The last that an entry can have.
+    /// The highest valid ID.
     pub const MAX: Id = Id {
         ms: u64::MAX,
         seq: u64::MAX,
     };
 
-    /// The one after it; none after the last.
+    /// Returns the successor, or `None` for [`Id::MAX`].
     pub fn next(self) -> Option<Id> {
         match self.seq.checked_add(1) {
             Some(seq) => Some(Id { seq, ..self }),
@@ -31,7 +31,7 @@ impl Id {
         }
     }
 
-    /// The one before it; none before the first.
+    /// Returns the predecessor, or `None` for [`Id::MIN`].
     pub fn previous(self) -> Option<Id> {
         match self.seq.checked_sub(1) {
             Some(seq) => Some(Id { seq, ..self }),
@@ -42,7 +42,7 @@ impl Id {
         }
     }
 
-    /// As files hold it: both halves big endian, so that bytes sort as IDs do.
+    /// Encodes the ID as in RDB files: big endian, so byte order matches ID order.
     pub(super) fn to_bytes(self) -> [u8; 16] {
         (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
     }

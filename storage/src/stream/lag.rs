@@ -1,12 +1,12 @@
-//! How many entries a group has read, and how many it has not: counted where that is possible, Redis's rules.
+//! Consumer group `entries-read` and `lag`, following Redis's rules.
 //!
-//! Entries are numbered in the order in which they were added. The number of an entry can be told from its place only where
-//! nothing was deleted between it and one of the two ends.
+//! Entries are numbered in insertion order. An entry's number is known only if nothing was deleted between it and one
+//! end of the stream.
 
 use super::{Group, Id, Stream};
 
 impl Stream {
-    /// How many entries were added up to this ID; none if nobody can tell.
+    /// Returns the number of entries ever added up to `id`, or `None` if unknown.
     pub fn number_of(&self, id: Id) -> Option<u64> {
         let body = &*self.0;
         if body.added == 0 {
@@ -33,7 +33,8 @@ impl Stream {
         }
     }
 
-    /// Entries that the group has not read; none if nobody can tell. Negative if it was told to have read more than there were.
+    /// Returns the number of entries that the group has not read, or `None` if unknown. Negative if `entries_read` was
+    /// set too high.
     pub fn lag(&self, group: &Group) -> Option<i64> {
         let body = &*self.0;
         if body.len == 0 {
@@ -50,7 +51,7 @@ impl Stream {
         Some(body.added.wrapping_sub(read?) as i64)
     }
 
-    /// A group has read these entries, which are in order: those beyond its last one count.
+    /// Advances a group past the sorted `ids`, ignoring those it has already read.
     pub fn advance(&mut self, group: &[u8], ids: &[Id]) {
         let Some(found) = self.group(group) else {
             return;
@@ -65,7 +66,7 @@ impl Stream {
         }
     }
 
-    /// How many entries are read with `id` where `read` were read with `last_id`, the one before it.
+    /// Returns `entries_read` after reading `id`, given its value `read` at the previous entry `last_id`.
     fn read_with(&self, last_id: Id, read: Option<u64>, id: Id) -> Option<u64> {
         let body = &*self.0;
         match read {
@@ -77,7 +78,7 @@ impl Stream {
         }
     }
 
-    /// Whether an entry from `id` on was deleted, as far as is known.
+    /// Returns whether an entry at or after `id` is known to have been deleted.
     fn has_gap_from(&self, id: Id) -> bool {
         let deleted = self.0.max_deleted_id;
         self.0.len > 0 && deleted != Id::MIN && id <= deleted

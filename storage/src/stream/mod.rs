@@ -1,14 +1,14 @@
-//! Streams: entries that are only ever added at the end, and the groups of consumers that read them.
+//! Streams: append-only logs of entries, with consumer groups.
 //!
 //! ```text
-//!   Stream ──┬── nodes in order: node.rs, some entries in one block each
-//!            ├── groups by name: group.rs, what was delivered to whom
-//!            └── producers: producers.rs, who has sent what already
+//!   Stream ──┬── nodes (node.rs): blocks of consecutive entries
+//!            ├── groups (group.rs): consumers and pending entries
+//!            └── producers (producers.rs): idempotency records
 //!
-//!   range.rs  entries from one ID to another        trim.rs   fewer entries, from the front
-//!   lag.rs    how far behind a group is             file.rs   how all this lies in files
+//!   range.rs  iteration by ID            trim.rs           XTRIM
+//!   lag.rs    consumer group lag         serialization.rs  RDB encoding
 //! ```
-//! A stream without entries is one all the same: its key stays.
+//! Unlike other collections, an empty stream keeps its key.
 
 mod file;
 mod group;
@@ -34,11 +34,11 @@ pub use producers::Producers;
 pub use range::{Back, Range};
 pub use trim::{Bound, References, Trim};
 
-/// See the module. One pointer wide.
+/// A stream value, one pointer wide.
 #[derive(Debug, Clone, Default)]
 pub struct Stream(Box<Body>);
 
-/// Invariants: no node is without a live entry; IDs rise from entry to entry and from node to node; `len` counts live entries.
+/// Invariants: every node has a live entry; IDs increase within and across nodes; `len` counts live entries.
 #[derive(Debug, Clone, Default)]
 struct Body {
     nodes: VecDeque<Node>,
@@ -51,7 +51,7 @@ struct Body {
     producers: Option<Box<Producers>>,
 }
 
-/// Most bytes of a node, whatever the parameters say; and of the strings of one entry.
+/// Hard limit in bytes for a node, regardless of configuration, and for the strings of one entry.
 const NODE_BYTES_MAX: usize = 1 << 30;
 
 /// The strings of an entry are too long for any node.
@@ -59,42 +59,39 @@ const NODE_BYTES_MAX: usize = 1 << 30;
 pub struct TooLarge;
 
 impl Stream {
-    /// Number of entries.
     pub fn len(&self) -> u64 {
         self.0.len
     }
 
-    /// Whether there is no entry.
     pub fn is_empty(&self) -> bool {
         self.0.len == 0
     }
 
-    /// Number of nodes that hold the entries.
     pub fn node_count(&self) -> usize {
         self.0.nodes.len()
     }
 
-    /// The ID that was given last. The next one is higher.
+    /// Returns the last generated ID. New entries must have a higher one.
     pub fn last_id(&self) -> Id {
         self.0.last_id
     }
 
-    /// The first entry; `0-0` if there is none.
+    /// Returns the ID of the first entry, or `0-0` if the stream is empty.
     pub fn first_id(&self) -> Id {
         self.0.first_id
     }
 
-    /// The highest ID of an entry that was deleted out of order; `0-0` if none was.
+    /// Returns the highest ID deleted other than by trimming, or `0-0`.
     pub fn max_deleted_id(&self) -> Id {
         self.0.max_deleted_id
     }
 
-    /// How many entries were ever added.
+    /// Returns the number of entries ever added.
     pub fn added(&self) -> u64 {
         self.0.added
     }
 
-    /// Sets what only whoever makes a copy of a stream knows. `last_id` is not below that of any entry.
+    /// Sets the stream's metadata, for XSETID and loading. `last_id` must not be below any entry's ID.
     pub fn set_numbers(&mut self, last_id: Id, added: Option<u64>, max_deleted_id: Option<Id>) {
         let body = &mut *self.0;
         body.last_id = last_id;
@@ -102,7 +99,7 @@ impl Stream {
         body.max_deleted_id = max_deleted_id.unwrap_or(body.max_deleted_id);
     }
 
-    /// The ID for an entry that is added now; none if there is no higher one.
+    /// Returns the next auto-generated ID, or `None` if the IDs are exhausted.
     pub fn next_id(&self, now_ms: i64) -> Option<Id> {
         let last = self.0.last_id;
         match u64::try_from(now_ms) {
@@ -111,7 +108,7 @@ impl Stream {
         }
     }
 
-    /// The next ID of a given millisecond; none if there is none, or a later one was given.
+    /// Returns the next ID in millisecond `ms`, or `None` if its sequence is exhausted or the last ID is later.
     pub fn next_id_in(&self, ms: u64) -> Option<Id> {
         let last = self.0.last_id;
         match ms.cmp(&last.ms) {
@@ -124,7 +121,7 @@ impl Stream {
         }
     }
 
-    /// Whether an entry of these strings fits into a node.
+    /// Checks that an entry with these strings fits in a node.
     pub fn admits<'f>(strings: impl Iterator<Item = &'f [u8]>) -> Result<(), TooLarge> {
         match strings.map(<[u8]>::len).sum::<usize>() <= NODE_BYTES_MAX {
             true => Ok(()),
@@ -132,10 +129,10 @@ impl Stream {
         }
     }
 
-    /// Adds an entry of names and values, which [`Stream::admits`].
+    /// Appends an entry that has passed [`Stream::check_entry_size`].
     ///
     /// # Panics
-    /// If `id` is not above the last one.
+    /// If `id` is not greater than the last ID.
     pub fn push<'f>(
         &mut self,
         id: Id,
@@ -163,7 +160,7 @@ impl Stream {
         }
     }
 
-    /// Deletes an entry; false if it is not there.
+    /// Deletes an entry. Returns whether it existed.
     pub fn remove(&mut self, id: Id) -> bool {
         if !self.take_out(id) {
             return false;
@@ -176,7 +173,7 @@ impl Stream {
         true
     }
 
-    /// Deletes an entry, and leaves all numbers but the length alone.
+    /// Deletes an entry, updating no metadata except the length.
     fn take_out(&mut self, id: Id) -> bool {
         let Some(index) = self.node_of(id) else {
             return false;
@@ -202,7 +199,7 @@ impl Stream {
         body.len -= places.len() as u64;
     }
 
-    /// The node that would hold this ID.
+    /// Returns the index of the node that would hold `id`.
     fn node_of(&self, id: Id) -> Option<usize> {
         let behind = self.0.nodes.partition_point(|node| node.id <= id);
         behind.checked_sub(1)
@@ -213,23 +210,21 @@ impl Stream {
         self.0.first_id = first.map_or(Id::MIN, |entry| entry.id);
     }
 
-    /// The group of this name.
     pub fn group(&self, name: &[u8]) -> Option<&Group> {
         self.0.groups.get(name)
     }
 
-    /// The group of this name, to be changed.
     pub fn group_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
         self.0.groups.get_mut(name)
     }
 
-    /// All groups by name.
+    /// Iterates over the groups in name order.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
         let groups = self.0.groups.iter();
         groups.map(|(name, group)| (&**name, group))
     }
 
-    /// Adds a group; false if there is one of this name, which stays.
+    /// Adds a group. Returns `false` and changes nothing if the name exists.
     pub fn add_group(&mut self, name: &[u8], group: Group) -> bool {
         let is_new = !self.0.groups.contains_key(name);
         if is_new {
@@ -238,35 +233,35 @@ impl Stream {
         is_new
     }
 
-    /// Deletes a group; false if there is none of this name.
+    /// Deletes a group. Returns whether it existed.
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         self.0.groups.remove(name).is_some()
     }
 
-    /// What is remembered of producers; none if none has ever asked for it.
+    /// Returns the idempotency state, if it has ever been used.
     pub fn producers(&self) -> Option<&Producers> {
         self.0.producers.as_deref()
     }
 
-    /// The same, to be changed.
+    /// Returns the idempotency state, creating it if needed.
     pub fn producers_mut(&mut self) -> &mut Producers {
         self.0.producers.get_or_insert_default()
     }
 
-    /// Whether some group still needs an entry: it has not read so far, or nobody has acknowledged it.
+    /// Returns whether any group has yet to read or acknowledge the entry.
     pub fn is_needed(&self, id: Id) -> bool {
         let mut groups = self.0.groups.values();
         groups.any(|group| group.last_id < id || group.pending(id).is_some())
     }
 
-    /// No group waits for an acknowledgement of this entry any more; false if none did.
+    /// Removes the entry from every group's PEL. Returns whether any contained it.
     pub fn drop_references(&mut self, id: Id) -> bool {
         let groups = self.0.groups.values_mut();
         let dropped = groups.filter_map(|group| group.acknowledge(id));
         dropped.count() > 0
     }
 
-    /// Bytes on the heap; groups are counted by a sample of at most `samples` (0 = all).
+    /// Returns heap usage in bytes, estimated from at most `samples` groups (0 means all).
     pub fn memory(&self, samples: usize) -> usize {
         let body = &*self.0;
         let nodes: usize = body.nodes.iter().map(Node::memory).sum();
@@ -285,7 +280,7 @@ impl Stream {
     }
 }
 
-/// Whether an entry of so many bytes goes into this node: Redis's rule, so that nodes end where its nodes end.
+/// Returns whether an entry of `bytes` bytes fits in `node`. Uses Redis's rule, so node boundaries match.
 fn has_room(node: &Node, bytes: usize, limits: &Thresholds) -> bool {
     let most = match limits.stream_node_max_bytes {
         0 => NODE_BYTES_MAX,

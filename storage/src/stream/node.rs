@@ -1,15 +1,15 @@
-//! Some neighbouring entries in one block. A node ends where that of Redis would, and takes three quarters of its bytes if values
-//! are short; `listpack.rs` converts between the two.
+//! A stream node: consecutive entries in one block. Node boundaries match Redis's, but short values take three quarters
+//! of the memory. `listpack.rs` converts between the two formats.
 //!
 //! ```text
-//! | live u32 | deleted u32 | Redis's bytes u32 | n, name * n |  entry ...         n and the names are those of the first entry
+//! | live u32 | deleted u32 | listpack size u32 | n, name * n |  entry ...       the field names of the first entry
 //!
-//! entry   flags, ms, seq,               value * n,           length             same names as the first
-//!         flags, ms, seq,  m,  (name, value) * m,            length             others
-//! string  twice its length, bytes      or, of an integer:     1 more than twice its zigzag form
+//! entry   flags, ms, seq,               value * n,           length             same field names as the first entry
+//!         flags, ms, seq,  m,  (name, value) * m,            length             different field names
+//! string  2 * length, bytes            or, for an integer:    2 * zigzag(value) + 1
 //! ```
-//! Numbers are of variable length. `ms` is what an ID lies beyond that of the node, and so is `seq` within the node's millisecond.
-//! `length` is read backwards: the bytes of the entry before it. A deleted entry stays where it is, with a flag.
+//! Numbers are varints. `ms` is relative to the node's ID, and so is `seq` within the node's millisecond. `length` is
+//! the size of the preceding entry data and is read backwards. Deleted entries stay in place as tombstones.
 
 mod listpack;
 
@@ -21,54 +21,53 @@ use crate::{Blob, StrRef, varint};
 const DELETED: u8 = 1;
 const SAME_NAMES: u8 = 2;
 
-/// The header.
+/// Offsets of the header fields.
 const LIVE_COUNT: usize = 0;
 const DELETED_COUNT: usize = 4;
-/// Bytes of the elements of Redis's listpack behind its two counts.
+/// Holds the size of the equivalent listpack's elements, excluding its two counts.
 const REDIS_BYTES: usize = 8;
 const NAMES: usize = 12;
 
-/// See the module. Never without a live entry.
+/// A block of entries, at least one of which is live.
 #[derive(Debug, Clone)]
 pub(super) struct Node {
-    /// What the IDs of the entries are counted from: that of the first one it ever had.
+    /// The base for relative IDs: the ID of the first entry ever added to the node.
     pub(super) id: Id,
     block: Blob,
 }
 
-/// An entry, lent by its stream.
+/// A borrowed stream entry.
 #[derive(Debug, Clone)]
 pub struct Entry<'a> {
-    /// Its ID.
     pub id: Id,
     fields: Fields<'a>,
-    /// Where its flags stand.
+    /// Offset of the flags byte in the node.
     at: usize,
 }
 
-/// The names and values of an entry, in the order in which they were given.
+/// Iterates over an entry's fields and values in their original order.
 #[derive(Debug, Clone)]
 pub struct Fields<'a> {
     block: &'a [u8],
-    /// Where the next name stands among those of the node, if they are the same.
+    /// Offset of the next name in the node header, if the entry shares those names.
     name: Option<usize>,
     next: usize,
     left: usize,
 }
 
-/// The entries of a node, deleted ones too, from both ends.
+/// A double-ended iterator over a node's entries, including deleted ones.
 #[derive(Debug, Clone)]
 pub(super) struct Entries<'a> {
     id: Id,
     block: &'a [u8],
-    /// Where the names of the node begin, and how many they are.
+    /// Offset and count of the node's field names.
     names: (usize, usize),
     front: usize,
     back: usize,
 }
 
 impl Node {
-    /// A node for an entry of these fields, which must be pushed at once.
+    /// Creates a node with these field names. The caller must push the first entry immediately.
     pub(super) fn new<'f>(
         id: Id,
         fields: impl ExactSizeIterator<Item = (&'f [u8], &'f [u8])>,
@@ -83,7 +82,7 @@ impl Node {
         node
     }
 
-    /// Adds an entry behind all others; its names and values have `bytes` together.
+    /// Appends an entry; `bytes` is the total length of its names and values.
     pub(super) fn push<'f>(
         &mut self,
         id: Id,
@@ -112,7 +111,7 @@ impl Node {
             .set_count(REDIS_BYTES, self.block.count(REDIS_BYTES) + redis_bytes);
     }
 
-    /// Takes live entries out that were found at these places; false if no other is left.
+    /// Marks the live entries at `offsets` as deleted. Returns whether any live entry remains.
     pub(super) fn delete(&mut self, places: &[usize]) -> bool {
         for at in places {
             self.block.as_mut_slice()[*at] |= DELETED;
@@ -125,22 +124,22 @@ impl Node {
         self.live() > 0
     }
 
-    /// Entries that are not deleted.
+    /// Returns the number of live entries.
     pub(super) fn live(&self) -> usize {
         self.block.count(LIVE_COUNT)
     }
 
-    /// All entries.
+    /// Returns the number of entries, including deleted ones.
     pub(super) fn len(&self) -> usize {
         self.live() + self.block.count(DELETED_COUNT)
     }
 
-    /// Bytes on the heap.
+    /// Returns heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
         self.block.memory()
     }
 
-    /// All entries, deleted ones too.
+    /// Iterates over all entries, including deleted ones.
     pub(super) fn entries(&self) -> Entries<'_> {
         let (block, mut first) = (self.block.as_slice(), NAMES);
         let count = varint::read(block, &mut first) as usize;
@@ -161,7 +160,6 @@ impl Node {
 }
 
 impl<'a> Entry<'a> {
-    /// Names and values.
     pub fn fields(&self) -> Fields<'a> {
         self.fields.clone()
     }
@@ -170,7 +168,7 @@ impl<'a> Entry<'a> {
         self.flags() & DELETED != 0
     }
 
-    /// Its place in its node.
+    /// Returns the entry's offset in its node.
     pub(super) fn at(&self) -> usize {
         self.at
     }
@@ -179,7 +177,7 @@ impl<'a> Entry<'a> {
         self.fields.block[self.at]
     }
 
-    /// Where the next one stands.
+    /// Returns the offset of the next entry.
     #[inline]
     fn end(&self) -> usize {
         let Fields { block, next, .. } = self.fields;
@@ -206,12 +204,12 @@ impl<'a> Iterator for Fields<'a> {
 impl ExactSizeIterator for Fields<'_> {}
 
 impl<'a> Entries<'a> {
-    /// Where the next one stands; never 0.
+    /// Returns the offset of the next entry, which is never 0.
     pub(super) fn front(&self) -> usize {
         self.front
     }
 
-    /// The entries of `node` from this place on.
+    /// Resumes iterating over `node` at offset `front`.
     pub(super) fn from(node: &'a Node, front: usize) -> Self {
         Entries {
             front,
@@ -219,7 +217,7 @@ impl<'a> Entries<'a> {
         }
     }
 
-    /// Passes over the entries before `id`.
+    /// Skips the entries before `id`.
     pub(super) fn skip_before(&mut self, id: Id) {
         while let Some(entry) = self.peek().filter(|entry| entry.id < id) {
             self.front = entry.end();
@@ -274,7 +272,7 @@ impl DoubleEndedIterator for Entries<'_> {
 /// Flags, ID and number of fields of an entry.
 type Start = (u8, Id, usize);
 
-/// Appends what stands before the strings of an entry in the node `node`.
+/// Appends an entry header; `node` is the node's base ID.
 #[inline]
 fn write_start(out: &mut Vec<u8>, node: Id, (flags, id, count): Start) {
     out.push(flags);
@@ -285,19 +283,19 @@ fn write_start(out: &mut Vec<u8>, node: Id, (flags, id, count): Start) {
     }
 }
 
-/// Appends what stands behind those of the entry that begins at `start`.
+/// Appends the trailing length of the entry that starts at `start`.
 #[inline]
 fn write_end(out: &mut Vec<u8>, start: usize) {
     varint::write_back(out, (out.len() - start) as u64);
 }
 
-/// What the sequence numbers of a millisecond are counted from.
+/// Returns the base for sequence numbers in millisecond `ms`.
 #[inline]
 fn first_seq(node: Id, ms: u64) -> u64 {
     if ms == node.ms { node.seq } else { 0 }
 }
 
-/// Strings of an entry with so many fields.
+/// Returns the number of strings stored for an entry with `fields` fields.
 #[inline]
 fn string_count(flags: u8, fields: usize) -> usize {
     match flags & SAME_NAMES {
@@ -311,11 +309,11 @@ fn string(bytes: &[u8]) -> StrRef<'_> {
     canonical_int(bytes).map_or(StrRef::Bytes(bytes), StrRef::Int)
 }
 
-/// Appends a string; returns the bytes that it takes in a listpack.
+/// Appends a string and returns the size that it would have in a listpack.
 #[inline]
 fn write_string(out: &mut Vec<u8>, string: StrRef<'_>) -> usize {
     match string {
-        // The others leave no bit for the tag.
+        // Larger integers leave no bit for the tag and are stored as text.
         StrRef::Int(n) if n << 1 >> 1 == n => {
             varint::write(out, ((n << 1) ^ (n >> 63)).cast_unsigned() << 1 | 1);
         }
@@ -339,7 +337,7 @@ fn read_string<'a>(block: &'a [u8], at: &mut usize) -> StrRef<'a> {
     StrRef::Bytes(&block[start..*at])
 }
 
-/// Where `count` strings end that begin at `at`.
+/// Returns the offset after `count` strings starting at `at`.
 #[inline]
 fn behind_strings(block: &[u8], mut at: usize, count: usize) -> usize {
     for _ in 0..count {

@@ -1,4 +1,4 @@
-//! What producers have added under names of their own, so that who sends an entry twice adds it once.
+//! Idempotent XADD: tracks each producer's idempotency IDs (IIDs), so that a resent entry is added only once.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Bound;
@@ -7,19 +7,19 @@ use std::sync::Arc;
 use super::Id;
 use super::group::filled;
 
-/// Producers of one stream, what is remembered of each, and for how long.
+/// A stream's idempotency records and their limits.
 #[derive(Debug, Clone)]
 pub struct Producers {
-    /// Seconds for which the name of an entry is remembered.
+    /// How long an IID is retained, in seconds.
     pub duration_s: u64,
-    /// How many names of one producer are remembered.
+    /// Maximum number of IIDs retained per producer.
     pub most: usize,
     by_name: BTreeMap<Arc<[u8]>, Producer>,
-    /// The producer whose old names were looked through last.
+    /// The last producer checked for expired IIDs.
     swept: Arc<[u8]>,
-    /// Names that were ever remembered.
+    /// Total number of IIDs ever recorded.
     pub added: u64,
-    /// Entries that were not added because their names were known.
+    /// Number of entries skipped as duplicates.
     pub duplicates: u64,
 }
 
@@ -30,7 +30,7 @@ struct Producer {
     names: VecDeque<Arc<[u8]>>,
 }
 
-/// Producers whose old names are looked through whenever one is remembered.
+/// Producers checked for expired IIDs on each insert.
 const SWEPT: usize = 2;
 
 impl Default for Producers {
@@ -63,18 +63,18 @@ impl Producer {
 }
 
 impl Producers {
-    /// The entry that a producer has added under this name, if that is not too long ago.
+    /// Returns the entry that `producer` added with the IID `name`, unless the record has expired.
     pub fn find(&self, producer: &[u8], name: &[u8], now_ms: i64) -> Option<Id> {
         let id = self.recall(producer, name)?;
         (id.ms > self.forgotten(now_ms)).then_some(id)
     }
 
-    /// The same, however long ago.
+    /// Like [`Producers::find`], but includes expired records.
     pub fn recall(&self, producer: &[u8], name: &[u8]) -> Option<Id> {
         self.by_name.get(producer)?.ids.get(name).copied()
     }
 
-    /// Remembers under which name a producer has added an entry; forgets what is too old.
+    /// Records the IID of a new entry and removes some expired records.
     pub fn remember(&mut self, producer: &[u8], name: &[u8], id: Id, now_ms: i64) {
         self.sweep(now_ms);
         let forgotten = self.forgotten(now_ms);
@@ -85,7 +85,7 @@ impl Producers {
         self.added += 1;
     }
 
-    /// Remembers it whatever the time is.
+    /// Inserts a record without running expiry.
     pub(super) fn keep(&mut self, producer: &[u8], name: &[u8], id: Id) {
         if self.most == 0 {
             return;
@@ -101,7 +101,7 @@ impl Producers {
         }
     }
 
-    /// Other limits; if they differ from those that held, everything remembered is forgotten.
+    /// Sets the limits. Changing them clears all records.
     pub fn configure(&mut self, duration_s: u64, most: usize) {
         if (duration_s, most) != (self.duration_s, self.most) {
             (self.duration_s, self.most) = (duration_s, most);
@@ -109,7 +109,7 @@ impl Producers {
         }
     }
 
-    /// Producers of whom anything is remembered, and how many names that are.
+    /// Returns the number of producers with unexpired IIDs, and the number of those IIDs.
     pub fn tracked(&self, now_ms: i64) -> (usize, usize) {
         let forgotten = self.forgotten(now_ms);
         let counts = self.by_name.values().map(|producer| {
@@ -122,20 +122,20 @@ impl Producers {
         })
     }
 
-    /// Whether a file that cannot hold this loses anything but statistics.
+    /// Returns whether there are records or custom limits, not just statistics.
     pub(super) fn is_worth_keeping(&self) -> bool {
         let default = Producers::default();
         !self.by_name.is_empty()
             || (self.duration_s, self.most) != (default.duration_s, default.most)
     }
 
-    /// Every producer with the names of its entries, oldest first.
+    /// Iterates over the producers with their IIDs, oldest IID first.
     pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], Names<'_>)> {
         let producers = self.by_name.iter();
         producers.map(|(name, producer)| (&**name, Names(producer)))
     }
 
-    /// Bytes on the heap, about.
+    /// Returns approximate heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
         const NAME: usize = 16 + size_of::<(Arc<[u8]>, Id)>() + size_of::<Arc<[u8]>>();
         let names = self.by_name.iter().map(|(name, producer)| {
@@ -145,13 +145,13 @@ impl Producers {
         size_of::<Self>() + names.sum::<usize>()
     }
 
-    /// Entries up to this time are forgotten.
+    /// Returns the entry time up to which records have expired.
     fn forgotten(&self, now_ms: i64) -> u64 {
         let now_ms = u64::try_from(now_ms).unwrap_or_default();
         now_ms.saturating_sub(self.duration_s.saturating_mul(1000))
     }
 
-    /// Looks through the next few producers, and forgets those of whom nothing is left.
+    /// Expires the records of the next few producers and removes producers that have none left.
     fn sweep(&mut self, now_ms: i64) {
         let forgotten = self.forgotten(now_ms);
         for _ in 0..SWEPT {
@@ -170,7 +170,7 @@ impl Producers {
     }
 }
 
-/// The names that are remembered of one producer.
+/// The IIDs recorded for one producer.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Names<'a>(&'a Producer);
 

@@ -1,4 +1,4 @@
-//! Entries from one ID to another, in both directions. What was deleted is passed over.
+//! Forward and reverse iteration over an ID range, skipping deleted entries.
 
 use std::ops::RangeInclusive;
 
@@ -26,7 +26,7 @@ pub struct Back<'a> {
 }
 
 impl Stream {
-    /// Entries with IDs in this range, first to last.
+    /// Iterates over the entries in `ids` in ascending order.
     pub fn range(&self, ids: RangeInclusive<Id>) -> Range<'_> {
         Range {
             next: self.node_of(*ids.start()).unwrap_or(0),
@@ -36,7 +36,7 @@ impl Stream {
         }
     }
 
-    /// Entries with IDs in this range, last to first.
+    /// Iterates over the entries in `ids` in descending order.
     pub fn range_back(&self, ids: RangeInclusive<Id>) -> Back<'_> {
         Back {
             left: self.node_of(*ids.end()).map_or(0, |node| node + 1),
@@ -46,12 +46,10 @@ impl Stream {
         }
     }
 
-    /// The entry with this ID.
     pub fn get(&self, id: Id) -> Option<Entry<'_>> {
         self.range(id..=id).next()
     }
 
-    /// The last entry.
     pub fn last(&self) -> Option<Entry<'_>> {
         self.range_back(Id::MIN..=Id::MAX).next()
     }

@@ -1,6 +1,6 @@
-//! A stream as the requests that make it: its entries, its numbers, each group with what is pending, producers.
+//! Encodes a stream as AOF requests: entries, metadata, groups with their PELs, and producers.
 //!
-//! An entry that is pending and deleted is lost on this way, as in Redis: no request can make one.
+//! As in Redis, PEL records of deleted entries are lost, because no command can recreate them.
 
 use super::node::Entries;
 use super::{ConsumerId, Group, Id, Pending, Producers, Stream};
@@ -8,15 +8,15 @@ use crate::StrRef;
 use crate::aof::{ELEMENTS, Words};
 use crate::db::Position;
 
-/// Producers whose names are written at a time.
+/// Producers written per step.
 const PRODUCERS: usize = 1000;
 
-/// What comes after the entries.
+/// The steps that follow the entries.
 const NUMBERS: u64 = 0;
 const GROUPS: u64 = 1;
 
 impl Stream {
-    /// Some of the requests that make it; true with the last.
+    /// Builds the next batch of requests. Returns `true` for the last one.
     pub(super) fn next_requests(&self, words: &mut Words<'_>, at: &mut Position) -> bool {
         let nodes = self.node_count() as u64;
         if at.unit < nodes {
@@ -70,7 +70,7 @@ impl Stream {
 
     fn add_numbers(&self, words: &mut Words<'_>) {
         if self.is_empty() {
-            // It is made by adding an entry that does not stay.
+            // Create an empty stream by adding an entry and trimming it.
             words.begin(&[b"XADD"]);
             for word in [b"MAXLEN".as_slice(), b"0", b"0-1", b"x", b"y"] {
                 words.add(StrRef::Bytes(word));
@@ -84,7 +84,7 @@ impl Stream {
         words.print(self.max_deleted_id());
     }
 
-    /// Limits, and the names of some producers; true with the last.
+    /// Adds the idempotency limits and the next batch of producers. Returns `true` when done.
     fn add_producers(&self, words: &mut Words<'_>, at: &mut Position) -> bool {
         let Some(known) = self.producers() else {
             return true;
@@ -98,7 +98,7 @@ impl Stream {
             words.print(known.most);
         }
         for (producer, names) in known.iter().skip(at.skip).take(PRODUCERS) {
-            // Only of entries that are there can be said who has sent them.
+            // XIDMPRECORD requires the entry to exist.
             for (name, id) in names.iter().filter(|(_, id)| self.get(*id).is_some()) {
                 words.begin(&[b"XIDMPRECORD"]);
                 words.add(StrRef::Bytes(producer));
@@ -111,7 +111,7 @@ impl Stream {
     }
 }
 
-/// Goes on with a group: itself, its consumers, what is pending. True with the last.
+/// Continues encoding a group, its consumers and its PEL. Returns `true` when done.
 fn add_group(name: &[u8], group: &Group, words: &mut Words<'_>, at: &mut Position) -> bool {
     let name = StrRef::Bytes(name);
     if at.skip == 0 {

@@ -1,4 +1,4 @@
-//! Streams beside a simple model, and beside the bytes of real servers.
+//! Tests streams against a simple model and against payloads from real servers.
 
 mod golden;
 
@@ -10,7 +10,7 @@ use crate::{Rng, Value, ValueRef};
 
 type Fields = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Names and values as [`Stream::push`] takes them.
+/// Borrows fields in the form that [`Stream::push`] takes.
 fn lend(fields: &Fields) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> + Clone {
     fields
         .iter()
@@ -49,7 +49,7 @@ fn dump(stream: &Stream) -> Vec<u8> {
     payload
 }
 
-/// Entries as a map, which is all that a stream is but for how it lies in memory.
+/// Models a stream as an ordered map.
 #[derive(Debug, Default)]
 struct Model {
     entries: BTreeMap<Id, Fields>,
@@ -184,7 +184,7 @@ fn a_stream_behaves_like_a_map() {
     }
 }
 
-/// What the golden payloads hold, but for what only some of the servers have.
+/// Builds the stream in the golden payloads, without server-specific features.
 fn golden_stream() -> Stream {
     let limits = Thresholds {
         stream_node_max_entries: 3,
@@ -220,7 +220,7 @@ fn golden_stream() -> Stream {
     stream
 }
 
-/// Groups with what is pending, without the times at which consumers were seen.
+/// Formats the groups and their PELs, omitting consumer seen times.
 fn groups(stream: &Stream) -> String {
     let mut text = String::new();
     for (name, group) in stream.groups() {
@@ -296,7 +296,7 @@ fn the_bytes_are_those_of_redis() {
     let theirs = bytes_of(payload);
     let mut ours = Vec::new();
     let mut stream = golden_stream();
-    // When its consumers were seen is the only thing that cannot be foreseen.
+    // Consumer seen times are the only nondeterministic part, so copy them.
     let seen = restore(&theirs).expect("a payload of Redis");
     for (name, group) in seen.groups() {
         let own = stream.group_mut(name).expect("the same groups");
@@ -328,7 +328,7 @@ fn damaged_payloads_are_refused_or_still_safe_to_read() {
                 _ => rng.bits() as u8,
             };
         }
-        // Without a checksum, which would tell.
+        // Zero the checksum, which would otherwise catch the corruption.
         let sum = bad.len() - 8;
         bad[sum..].fill(0);
         let Ok(mut stream) = restore(&bad) else {

@@ -1,43 +1,41 @@
-//! Fewer entries, from the front.
+//! Stream trimming (XTRIM).
 
 use super::{Id, Stream};
 
 /// How far to trim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bound {
-    /// So many entries may stay.
+    /// MAXLEN: keep at most this many entries.
     Length(u64),
-    /// Entries from this ID on stay.
+    /// MINID: keep the entries at or above this ID.
     From(Id),
 }
 
-/// What happens to an entry that is deleted while groups wait for its acknowledgement.
+/// How deletion treats entries that consumer groups still reference.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum References {
-    /// They go on waiting.
+    /// KEEPREF: delete the entry but keep its PEL records.
     #[default]
     Keep,
-    /// They forget it.
+    /// DELREF: delete the entry and its PEL records.
     Drop,
-    /// It stays, until every group has read and acknowledged it.
+    /// ACKED: keep the entry until every group has read and acknowledged it.
     Respect,
 }
 
-/// An order to trim.
+/// Options for [`Stream::trim`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Trim {
-    /// How far.
     pub to: Bound,
-    /// Only nodes that go whole: costs less, and may leave a few more.
+    /// Removes only entire nodes (`~`), which is cheaper but may keep extra entries.
     pub whole_nodes: bool,
-    /// Most entries that are deleted; none = as many as there are.
+    /// Maximum number of entries to delete; `None` means unlimited.
     pub most: Option<u64>,
-    /// See there.
     pub references: References,
 }
 
 impl Stream {
-    /// Deletes entries from the front; returns how many.
+    /// Deletes entries from the front and returns their count.
     pub fn trim(&mut self, trim: &Trim) -> u64 {
         let (mut deleted, mut index) = (0, 0);
         while !self.is_within(trim.to) && index < self.0.nodes.len() {
@@ -57,7 +55,7 @@ impl Stream {
             }
             let nodes = self.0.nodes.len();
             deleted += self.trim_within(index, trim);
-            // Where some of its entries stay, so does the node.
+            // Advance only if the node still exists.
             index += usize::from(self.0.nodes.len() == nodes);
             if !goes_whole {
                 break;
@@ -69,12 +67,12 @@ impl Stream {
         deleted
     }
 
-    /// Whether nothing is left to trim, as far as the length tells.
+    /// Returns whether a MAXLEN bound is already met.
     fn is_within(&self, to: Bound) -> bool {
         matches!(to, Bound::Length(most) if self.0.len <= most)
     }
 
-    /// Whether no entry of a node is to stay.
+    /// Returns whether all entries of a node fall outside the bound.
     fn goes_whole(&self, index: usize, to: Bound) -> bool {
         let node = &self.0.nodes[index];
         match to {
@@ -86,7 +84,7 @@ impl Stream {
         }
     }
 
-    /// Deletes entries of one node; returns how many.
+    /// Trims entries within one node and returns their count.
     fn trim_within(&mut self, index: usize, trim: &Trim) -> u64 {
         let most = match trim.to {
             Bound::Length(most) => self.0.len - most,

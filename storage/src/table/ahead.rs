@@ -1,26 +1,26 @@
-//! Look-ups that are yet to come: what they will need is prefetched.
+//! Prefetching for upcoming lookups.
 
 use std::ptr::NonNull;
 
 use super::bucket::{Bucket, matches, tag};
 use super::{Record, Table, prefetch};
 
-/// Bytes of a record that are asked for; at most one line more than the first.
+/// Bytes of a record to prefetch, spanning at most two cache lines.
 const RECORD_PREFETCHED: usize = 48;
-/// Bytes that come from memory together.
+/// Cache line size in bytes.
 const LINE: usize = 64;
-/// Of larger records the processor fetches the rest itself, as it goes through them.
+/// Beyond this many bytes, the hardware prefetcher takes over.
 const REST_MAX: usize = 1536;
 
 impl<R: Record> Table<R> {
-    /// Prefetches the bucket of `hash`, to be there some 100 ns later.
+    /// Prefetches the bucket for `hash`, which takes about 100 ns to arrive.
     #[inline]
     pub fn prefetch_bucket(&self, hash: u64) {
         prefetch(self.bucket(self.index(hash)).as_ptr().cast());
     }
 
-    /// Prefetches the records that may be the one of `hash`. Cheap once the bucket is there. If there is none,
-    /// the bucket that is chained to it; true = once that is there, [`Table::prefetch_chained`] goes on.
+    /// Prefetches the records whose tag matches `hash`; the bucket should already be cached. If none matches,
+    /// prefetches any chained bucket and returns `true`; follow up with [`Table::prefetch_chained`].
     #[inline]
     pub fn prefetch_record(&self, hash: u64) -> bool {
         let bucket = self.bucket(self.index(hash));
@@ -35,7 +35,7 @@ impl<R: Record> Table<R> {
         child.is_some()
     }
 
-    /// Goes on where [`Table::prefetch_record`] has found nothing but a chained bucket.
+    /// Prefetches matching records in the chained bucket found by [`Table::prefetch_record`].
     #[inline]
     pub fn prefetch_chained(&self, hash: u64) {
         // SAFETY: a bucket of the table.
@@ -45,8 +45,8 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// Prefetches the rest of a large record, of which `size` tells the bytes. Cheap once its beginning is there,
-    /// as [`Table::prefetch_record`] has asked; nothing is done for records of chained buckets.
+    /// Prefetches the rest of a large record after [`Table::prefetch_record`]; `size` returns its size in bytes.
+    /// Ignores chained buckets.
     #[inline]
     pub fn prefetch_rest(&self, hash: u64, size: impl Fn(&R) -> usize) {
         // SAFETY: a bucket of the table.
@@ -56,7 +56,7 @@ impl<R: Record> Table<R> {
             return;
         }
         let place = &raw const bucket.places[(hits.trailing_zeros() / 8) as usize];
-        // SAFETY: places whose tag is set hold a record, which is a pointer to its block.
+        // SAFETY: a cell with a nonzero tag holds a record, which is a pointer to its block.
         let (start, size) = unsafe { (*place.cast::<*const u8>(), size(&*place.cast::<R>())) };
         for at in (LINE..size.min(REST_MAX)).step_by(LINE) {
             prefetch(start.wrapping_add(at));
@@ -64,10 +64,10 @@ impl<R: Record> Table<R> {
     }
 }
 
-/// Prefetches the records of one bucket of a table that may be the one of `hash`; says whether there is any.
+/// Prefetches the records in `bucket` whose tag matches `hash`. Returns whether there are any.
 #[inline]
 fn prefetch_matches<R>(bucket: NonNull<Bucket<R>>, hash: u64) -> bool {
-    // SAFETY: the callers' bucket lives; places whose tag is set hold a record.
+    // SAFETY: callers pass a live bucket, and cells with a nonzero tag hold a record.
     unsafe {
         let mut hits = matches(bucket.as_ref().meta, tag(hash));
         let has_any = hits != 0;

@@ -1,11 +1,11 @@
-//! One cache line of a table: tags, marks, and records or the way to more of them.
+//! A hash table bucket: one cache line of tags, marks, records and an optional child pointer.
 
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
 
 use super::segments::allocate;
 
-/// Places in a bucket; the last one gives way to the child pointer.
+/// Cells per bucket. The last one holds the child pointer when the bucket is chained.
 pub(super) const PLACES: usize = 7;
 
 pub(super) const TAGS: u64 = 0x00ff_ffff_ffff_ffff;
@@ -16,7 +16,7 @@ pub(super) const MARKS_SHIFT: u32 = 56;
 
 #[repr(C, align(64))]
 pub(super) struct Bucket<R> {
-    /// Seven tags, then the byte of marks (one bit a place) and the chained bit.
+    /// Seven tag bytes, then one mark bit per cell and the chained bit.
     pub(super) meta: u64,
     pub(super) places: [Place<R>; PLACES],
 }
@@ -26,7 +26,7 @@ pub(super) union Place<R> {
     pub(super) child: *mut Bucket<R>,
 }
 
-/// Where a record stands.
+/// The location of a record.
 pub(super) struct Spot<R> {
     pub(super) bucket: NonNull<Bucket<R>>,
     pub(super) place: usize,
@@ -46,7 +46,7 @@ impl<R> Bucket<R> {
         if self.meta & CHAINED == 0 {
             return None;
         }
-        // SAFETY: the chained bit says that the last place holds the child.
+        // SAFETY: with the chained bit set, the last cell holds the child pointer.
         NonNull::new(unsafe { self.places[PLACES - 1].child })
     }
 
@@ -67,23 +67,23 @@ impl<R> Bucket<R> {
     }
 
     /// # Safety
-    /// The place must hold a record.
+    /// The cell must hold a record.
     pub(super) unsafe fn clear(&mut self, place: usize) -> (R, bool) {
         let was_marked = self.is_marked(place);
         self.meta &= !(0xff << (place * 8) | 1 << (MARKS_SHIFT as usize + place));
-        // SAFETY: the caller's promise; the tag is gone, so nobody takes it a second time.
+        // SAFETY: the caller guarantees a record, and the cleared tag prevents a second take.
         (
             unsafe { ManuallyDrop::take(&mut self.places[place].record) },
             was_marked,
         )
     }
 
-    /// Hangs an empty child into the last place and moves that place's record into it.
+    /// Chains a new child bucket from the last cell and moves that cell's record into it.
     pub(super) fn chain(&mut self) -> NonNull<Bucket<R>> {
         let last = PLACES - 1;
         let tag = self.tag(last);
         let child = allocate::<R>(1);
-        // SAFETY: only a full bucket is chained, so the last place holds a record; the child is a fresh empty bucket.
+        // SAFETY: only full buckets are chained, so the last cell holds a record; the child is new and empty.
         unsafe {
             let (record, was_marked) = self.clear(last);
             (*child.as_ptr()).fill(0, tag, was_marked, record);
@@ -96,25 +96,25 @@ impl<R> Bucket<R> {
 
 impl<R> Spot<R> {
     /// # Safety
-    /// The place holds a record and nobody changes the table during `'a`.
+    /// The cell must hold a record, and the table must not change during `'a`.
     pub(super) unsafe fn record<'a>(self) -> &'a R {
         unsafe { &(*self.bucket.as_ptr()).places[self.place].record }
     }
 
     /// # Safety
-    /// As [`Spot::record`], and nobody else has a loan of the record during `'a`.
+    /// As for [`Location::record`], and the record must have no other borrows during `'a`.
     pub(super) unsafe fn record_mut<'a>(&mut self) -> &'a mut R {
         unsafe { &mut *(&raw mut (*self.bucket.as_ptr()).places[self.place].record).cast::<R>() }
     }
 }
 
-/// The byte of the hash that a bucket keeps; the low bits choose the bucket.
+/// Returns a nonzero tag from the top byte of the hash; the low bits select the bucket.
 #[inline]
 pub(super) fn tag(hash: u64) -> u8 {
     ((hash >> 56) as u8).max(1)
 }
 
-/// A word with the high bit set of each byte of `meta` that equals `tag`, and of no other.
+/// Returns a mask with the high bit set in exactly those tag bytes of `meta` that equal `tag`.
 #[inline]
 pub(super) fn matches(meta: u64, tag: u8) -> u64 {
     let difference = (meta & TAGS) ^ (LOW_BITS * u64::from(tag));

@@ -1,4 +1,4 @@
-//! One bucket more, one bucket less.
+//! Incremental resizing: splitting and merging single buckets.
 
 use std::ptr::{self, NonNull};
 
@@ -10,7 +10,7 @@ use super::{MERGE_BELOW_QUARTERS, Record, SPLIT_ABOVE_QUARTERS, Table, prefetch}
 const BUCKETS_MAX: u32 = u32::MAX;
 
 impl<R: Record> Table<R> {
-    /// Adds one bucket and moves into it what belongs there.
+    /// Adds one bucket and rehashes its parent bucket.
     pub(super) fn split(&mut self) {
         assert!(self.buckets < BUCKETS_MAX, "memory is not so large");
         let new = self.buckets();
@@ -37,7 +37,7 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// Memory for bucket `new`, the next one.
+    /// Ensures that memory is allocated for the next bucket, `new`.
     fn make_room(&mut self, new: usize) {
         if new < BLOCK_MAX {
             if block_of(new) == new {
@@ -55,7 +55,7 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// Bucket `last`, which was the last one, is empty and not counted any more.
+    /// Frees unused memory after the last bucket, `last`, was emptied and removed.
     fn give_room_back(&mut self, last: usize) {
         if last < BLOCK_MAX {
             if block_of(last) == last {
@@ -73,10 +73,11 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// The block has another size; the buckets that both sizes have move, the others are empty.
+    /// Reallocates the block. Buckets beyond the smaller size must be empty.
     fn move_block(&mut self, old_size: usize, new_size: usize) {
         let block = allocate(new_size);
-        // SAFETY: both blocks hold so many buckets; what they own is in the new one only, as the old one is just released.
+        // SAFETY: both blocks hold `count` buckets. Ownership moves to the new block, and the old one is freed without
+        // drops.
         unsafe {
             let count = old_size.min(new_size);
             ptr::copy_nonoverlapping(self.block.as_ptr(), block.as_ptr(), count);
@@ -85,7 +86,7 @@ impl<R: Record> Table<R> {
         self.block = block;
     }
 
-    /// Takes away the last bucket while the table is sparse, and moves what it held to the one it was split from.
+    /// Merges the last bucket into its parent if the load factor is low.
     pub(super) fn merge_if_sparse(&mut self) {
         if self.buckets == 1 || self.len * 4 >= self.buckets() * MERGE_BELOW_QUARTERS {
             return;
@@ -103,17 +104,17 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// Takes everything out of one bucket and frees its children. The count of records does not change.
+    /// Removes all records from a bucket and frees its children. Does not update `len`.
     pub(super) fn unload(&mut self, index: usize) -> Vec<(R, u8, bool)> {
         let head = self.bucket(index);
         let mut chain = Vec::with_capacity(PLACES * 2);
         let mut bucket = Some(head);
         while let Some(mut this) = bucket {
-            // SAFETY: buckets of one chain, exclusively lent.
+            // SAFETY: the chain belongs to the table, which is borrowed exclusively.
             let this = unsafe { this.as_mut() };
             for place in 0..PLACES {
                 if this.tag(place) != 0 {
-                    // SAFETY: a set tag means that the place holds a record.
+                    // SAFETY: a cell with a nonzero tag holds a record.
                     prefetch(unsafe { *(&raw const this.places[place]).cast::<*const u8>() });
                 }
             }

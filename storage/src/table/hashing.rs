@@ -30,7 +30,7 @@ impl Secret {
         }
     }
 
-    /// The secret of tests and tools, in which a seed must repeat a run.
+    /// Returns a fixed secret for tests and tools, whose runs must be reproducible.
     fn published() -> Self {
         Secret {
             shared: SharedSeed::global_fixed().clone(),

@@ -1,4 +1,4 @@
-//! All records of a table.
+//! Iteration over a table's records.
 
 use std::ptr::NonNull;
 
@@ -15,10 +15,10 @@ pub struct Iter<'a, R: Record> {
 }
 
 impl<R: Record> Iter<'_, R> {
-    /// Whether the record that came last is marked.
+    /// Returns whether the most recently yielded record is marked.
     pub fn was_marked(&self) -> bool {
         let place = self.place.checked_sub(1);
-        // SAFETY: a bucket of the table, which is lent; `next` stops in that of its record, right behind it.
+        // SAFETY: the table is borrowed, and `next` leaves the cursor in the yielded record's bucket, one cell past it.
         self.bucket
             .zip(place)
             .is_some_and(|(bucket, place)| unsafe { bucket.as_ref() }.is_marked(place))
@@ -30,7 +30,7 @@ impl<'a, R: Record> Iterator for Iter<'a, R> {
 
     fn next(&mut self) -> Option<&'a R> {
         loop {
-            // SAFETY: a bucket of the table, which is lent for 'a; set tags mean records.
+            // SAFETY: the table is borrowed for 'a, and cells with a nonzero tag hold a record.
             let this: &'a Bucket<R> = unsafe { &*self.bucket?.as_ptr() };
             while self.place < PLACES {
                 let place = self.place;

@@ -1,4 +1,4 @@
-//! One bit for each record that its owner gives a meaning.
+//! Per-record mark bits, whose meaning is defined by the table's owner.
 
 use std::ptr::NonNull;
 
@@ -6,27 +6,26 @@ use super::bucket::{Bucket, MARKS_SHIFT, PLACES, Spot};
 use super::{Record, Table};
 
 impl<R: Record> Table<R> {
-    /// Whether the record of `key` is marked.
     pub fn is_marked(&self, hash: u64, key: &[u8]) -> bool {
         // SAFETY: `find` returns buckets of the table.
         self.find(hash, key)
             .is_some_and(|spot| unsafe { spot.bucket.as_ref() }.is_marked(spot.place))
     }
 
-    /// The record of `key`, and whether it is marked.
+    /// Returns the record for `key` and whether it is marked.
     pub fn get_marked(&self, hash: u64, key: &[u8]) -> Option<(&R, bool)> {
         let spot = self.find(hash, key)?;
-        // SAFETY: `find` returns places that hold a record, and the loan of `self` keeps it there.
+        // SAFETY: `find` returns occupied cells, and the borrow of `self` keeps the record alive.
         unsafe {
             let is_marked = spot.bucket.as_ref().is_marked(spot.place);
             Some((spot.record(), is_marked))
         }
     }
 
-    /// Marks the record of `key`, or takes the mark away.
+    /// Sets or clears the mark of `key`.
     pub fn mark(&mut self, hash: u64, key: &[u8], on: bool) {
         if let Some(mut spot) = self.find(hash, key) {
-            // SAFETY: as above; the loan of `self` is exclusive.
+            // SAFETY: `find` returns buckets of the table, which is borrowed exclusively.
             let bucket = unsafe { spot.bucket.as_mut() };
             match (bucket.is_marked(spot.place), on) {
                 (false, true) => self.marked += 1,
@@ -37,8 +36,8 @@ impl<R: Record> Table<R> {
         }
     }
 
-    /// Takes out the marked records of `count` buckets from bucket `start` on for which `is_over` is true, and returns
-    /// the bucket at which to go on (0 after the last).
+    /// Removes the marked records that satisfy `should_remove` from `count` buckets starting at `start`. Returns the
+    /// next bucket, or 0 after the last.
     pub fn drain_marked(
         &mut self,
         start: usize,

@@ -1,4 +1,4 @@
-//! Records chosen at random.
+//! Random sampling of records.
 
 use std::ptr::NonNull;
 
@@ -7,14 +7,14 @@ use super::{Iter, Record, Table};
 use crate::Rng;
 
 impl<R: Record> Table<R> {
-    /// A record chosen with equal chances.
+    /// Returns a uniformly random record.
     pub fn random(&self, rng: &mut Rng) -> Option<&R> {
-        // SAFETY: `choose` returns places that hold a record, and the loan of `self` keeps it there.
+        // SAFETY: `choose` returns occupied cells, and the borrow of `self` keeps the record alive.
         self.choose(rng, false)
             .map(|(_, spot)| unsafe { spot.record() })
     }
 
-    /// Takes out a record chosen with equal chances.
+    /// Removes a uniformly random record.
     pub fn take_random(&mut self, rng: &mut Rng) -> Option<R> {
         let (head, spot) = self.choose(rng, false)?;
         let record = self.take(head, spot);
@@ -22,15 +22,15 @@ impl<R: Record> Table<R> {
         Some(record)
     }
 
-    /// A marked record chosen with equal chances.
+    /// Returns a uniformly random marked record.
     pub fn random_marked(&self, rng: &mut Rng) -> Option<&R> {
         // SAFETY: as in `random`.
         self.choose(rng, true)
             .map(|(_, spot)| unsafe { spot.record() })
     }
 
-    /// The records from a random bucket on, or from the first marked one behind it: no equal chances, but much cheaper. None
-    /// only if there is no such record.
+    /// Iterates from a random bucket or, if `marked`, from the next marked record. Biased, but much cheaper than
+    /// uniform draws. Returns `None` only if no record qualifies.
     pub fn iter_from_random(&self, rng: &mut Rng, marked: bool) -> Option<Iter<'_, R>> {
         let (index, spot) = self.first_from(rng.below(self.buckets()), marked)?;
         Some(Iter {
@@ -41,7 +41,8 @@ impl<R: Record> Table<R> {
         })
     }
 
-    /// Draws a bucket and a place in the longest possible chain until there is a record: equal chances for all.
+    /// Rejection sampling: draws a bucket and a position in the longest possible chain. Falls back to a scan after 64
+    /// misses.
     fn choose(&self, rng: &mut Rng, marked: bool) -> Option<(NonNull<Bucket<R>>, Spot<R>)> {
         let population = if marked { self.marked } else { self.len };
         if population == 0 {
@@ -58,7 +59,7 @@ impl<R: Record> Table<R> {
         Some((self.bucket(index), spot))
     }
 
-    /// The first record at or after bucket `start`, around the end if need be, and the number of its bucket.
+    /// Returns the first record at or after bucket `start`, wrapping around, with its bucket index.
     fn first_from(&self, start: usize, marked: bool) -> Option<(usize, Spot<R>)> {
         if marked && self.marked == 0 {
             return None;
@@ -69,9 +70,9 @@ impl<R: Record> Table<R> {
         })
     }
 
-    /// The places of a chain that hold a record, or a marked one.
+    /// Iterates over a chain's occupied cells, or only the marked ones.
     fn spots(&self, head: NonNull<Bucket<R>>, marked: bool) -> impl Iterator<Item = Spot<R>> {
-        // SAFETY: buckets of one chain of the table, which is lent.
+        // SAFETY: the chain belongs to the table, which is borrowed.
         let chain = std::iter::successors(Some(head), |bucket| unsafe { bucket.as_ref() }.child());
         chain.flat_map(move |bucket| {
             let this = unsafe { bucket.as_ref() };

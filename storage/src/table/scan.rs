@@ -1,17 +1,17 @@
-//! Visiting a table bucket by bucket while it grows and shrinks.
+//! Cursor-based scans that tolerate resizing.
 
 use super::{PLACES, Record, Table};
 
 impl<R: Record> Table<R> {
-    /// Visits the records of one bucket and returns the cursor of the next, 0 after the last. A record that is there
-    /// from the first call (cursor 0) to the last is visited at least once, whatever comes and goes in between.
+    /// Visits one bucket and returns the next cursor, or 0 at the end. A record that exists throughout the scan is
+    /// visited at least once, regardless of other inserts and removals.
     pub fn scan(&self, cursor: u64, visit: &mut dyn FnMut(&R)) -> u64 {
         let index = self.index(cursor);
         self.visit_bucket(index, |record, _| visit(record));
         self.next_cursor(cursor, index)
     }
 
-    /// As [`Table::scan`]; says of each record whether it is marked.
+    /// Like [`Table::scan`], but also passes each record's mark.
     pub fn scan_marks(&self, cursor: u64, visit: &mut dyn FnMut(&R, bool)) -> u64 {
         let index = self.index(cursor);
         self.visit_bucket(index, visit);
@@ -24,12 +24,12 @@ impl<R: Record> Table<R> {
         next.reverse_bits()
     }
 
-    /// As [`Table::scan`]; the records may be changed in anything but their key.
+    /// Like [`Table::scan`], with mutable access. Keys must not change.
     pub fn scan_mut(&mut self, cursor: u64, visit: &mut dyn FnMut(&mut R)) -> u64 {
         let index = self.index(cursor);
         let mut bucket = Some(self.bucket(index));
         while let Some(mut this) = bucket {
-            // SAFETY: a bucket of the table, lent with it exclusively; set tags mean records.
+            // SAFETY: the table is borrowed exclusively, and cells with a nonzero tag hold a record.
             let this = unsafe { this.as_mut() };
             for place in 0..PLACES {
                 if this.tag(place) != 0 {
@@ -41,11 +41,11 @@ impl<R: Record> Table<R> {
         self.next_cursor(cursor, index)
     }
 
-    /// The records of one bucket, and whether each is marked.
+    /// Visits the records of one bucket with their marks.
     pub(crate) fn visit_bucket(&self, index: usize, mut visit: impl FnMut(&R, bool)) {
         let mut bucket = Some(self.bucket(index));
         while let Some(this) = bucket {
-            // SAFETY: a bucket of the table, lent with it; set tags mean records.
+            // SAFETY: the table is borrowed, and cells with a nonzero tag hold a record.
             let this = unsafe { this.as_ref() };
             for place in 0..PLACES {
                 if this.tag(place) != 0 {

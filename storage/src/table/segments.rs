@@ -1,30 +1,29 @@
-//! The blocks that hold the buckets of a table: which bucket is where, and how they are allocated.
+//! Allocation and addressing of a table's bucket memory.
 
 use std::alloc::{self, Layout};
 use std::ptr::NonNull;
 
 use super::bucket::Bucket;
 
-/// Buckets of the largest block, and of a small segment: 64 KiB.
+/// Buckets in a full-size block and in a small segment: 64 KiB.
 pub(super) const BLOCK_MAX: usize = 1 << BLOCK_SHIFT;
 const BLOCK_SHIFT: u32 = 10;
-/// Buckets of a large segment: 2 MiB. Larger tables have large segments only, beyond as many
-/// buckets in small ones. No segment is larger: allocators keep large blocks of each size in areas of their own, and whoever
-/// asks for many megabytes at once waits until the system has zeroed them.
+/// Buckets in a large segment: 2 MiB. All buckets from this index on use large segments. Segments grow no further,
+/// because allocators keep separate areas for each large size and zeroing many megabytes at once stalls the caller.
 pub(super) const LARGE: usize = 1 << LARGE_SHIFT;
 const LARGE_SHIFT: u32 = 15;
-/// How many segments are small.
+/// Number of small segments.
 pub(super) const SMALL_SEGMENTS: usize = LARGE / BLOCK_MAX - 1;
-/// Large segments begin with a page of the system.
+/// Large segments are page-aligned.
 const PAGE: usize = 4096;
 
-/// How many buckets the block of a table of `buckets` buckets holds, in use or not.
+/// Returns the block's capacity for a table with `buckets` buckets.
 #[inline]
 pub(super) fn block_of(buckets: usize) -> usize {
     buckets.next_power_of_two().min(BLOCK_MAX)
 }
 
-/// The segment of bucket `index`, which is not in the block, and the number of buckets in it before this one.
+/// Returns the segment and offset of bucket `index`, which must lie beyond the block.
 #[inline]
 pub(super) fn place_of(index: usize) -> (usize, usize) {
     if index < LARGE {
@@ -34,7 +33,7 @@ pub(super) fn place_of(index: usize) -> (usize, usize) {
     (segment, index & (LARGE - 1))
 }
 
-/// How many buckets a segment holds.
+/// Returns a segment's capacity in buckets.
 pub(super) fn size_of_segment(segment: usize) -> usize {
     if segment < SMALL_SEGMENTS {
         BLOCK_MAX
@@ -54,9 +53,9 @@ pub(super) fn allocate<R>(count: usize) -> NonNull<Bucket<R>> {
 }
 
 /// # Safety
-/// `buckets` comes from [`allocate`] with the same count, and its records were taken out.
+/// `buckets` must come from [`allocate`] with the same count and hold no records.
 pub(super) unsafe fn release<R>(buckets: NonNull<Bucket<R>>, count: usize) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the caller guarantees that the layout matches the allocation.
     unsafe { alloc::dealloc(buckets.as_ptr().cast(), segment_layout::<R>(count)) };
 }
 

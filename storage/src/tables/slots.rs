@@ -8,24 +8,24 @@ use super::{SLOT_BITS, SLOTS, SlotOf, Stretch};
 use crate::table::{Iter, Record, prefetch};
 use crate::{Rng, Table};
 
-/// Where the slot stands in a hash: between the bits that choose a bucket and those that choose a place in it.
+/// Position of the slot within a hash, between the bucket bits and the tag byte.
 const SHIFT: u32 = 56 - SLOT_BITS;
 
-/// See the module.
+/// Per-slot hash tables with their record counts.
 pub(crate) struct Slots<R: Record> {
     places: Box<[Place<R>; SLOTS]>,
-    /// Stands for every slot without a table; all tables hash as it does. Always empty.
+    /// An always empty placeholder for slots without a table. All tables share its hash seed.
     blank: Table<R>,
     slot_of: SlotOf,
-    /// The key of the request that runs.
+    /// The hash of the current request's key.
     known_hash: KnownHash,
-    /// Records of each slot, ...
+    /// Record count per slot.
     records: Sums,
-    /// ... and marked ones.
+    /// Marked record count per slot.
     marks: Sums,
 }
 
-/// A key by where it stands, and its hash: until it is forgotten, nothing else stands there.
+/// A key's hash, cached by the key's address and length. That memory must not change while it is cached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct KnownHash {
     address: usize,
@@ -40,7 +40,7 @@ impl KnownHash {
     }
 }
 
-/// A place of its own in the cache, so that one line says all of a table.
+/// A slot's table header, aligned to occupy exactly one cache line.
 #[repr(align(64))]
 struct Place<R: Record>(Option<Table<R>>);
 
@@ -53,14 +53,14 @@ impl<R: Record> fmt::Debug for Slots<R> {
     }
 }
 
-/// The slot that a hash names.
+/// Extracts the slot from a hash.
 #[inline]
 pub(super) fn slot_in(hash: u64) -> usize {
     (hash >> SHIFT) as usize % SLOTS
 }
 
 impl<R: Record> Slots<R> {
-    /// No table; `blank` is an empty one.
+    /// Creates the slots without tables. `blank` must be empty.
     pub(super) fn new(blank: Table<R>, slot_of: SlotOf) -> Self {
         const {
             assert!(size_of::<Place<R>>() == 64, "a place is one cache line");
@@ -91,7 +91,7 @@ impl<R: Record> Slots<R> {
         self.marks.total()
     }
 
-    /// Bytes of what is there without a table.
+    /// Returns the fixed overhead in bytes, excluding the per-slot tables.
     pub(super) fn memory(&self) -> usize {
         size_of::<Self>()
             + size_of_val(&*self.places)
@@ -113,7 +113,7 @@ impl<R: Record> Slots<R> {
         self.compute(key)
     }
 
-    /// See [`Tables::remember_hash`](super::Tables::remember_hash).
+    /// See [`Tables::cache_hash`](super::Tables::cache_hash).
     #[inline]
     pub(super) fn remember_hash(&mut self, key: &[u8], hash: u64) {
         self.known_hash = KnownHash {
@@ -168,7 +168,8 @@ impl<R: Record> Slots<R> {
         table.insert_new(hash, record)
     }
 
-    /// Lets `change` take records out of the table of a slot or mark them; nothing if it has none.
+    /// Lets `change` remove or mark records in the table for `hash`, and updates the counts. Returns `None` if there is
+    /// no table.
     pub(super) fn change<T>(
         &mut self,
         hash: u64,
@@ -200,7 +201,7 @@ impl<R: Record> Slots<R> {
         Some(outcome)
     }
 
-    /// As [`Table::drain_marked`]. The low bits of where to go on say the slot, the others the bucket.
+    /// Like [`Table::drain_marked`]. The cursor holds the slot in its low bits and the bucket above them.
     pub(super) fn drain_marked(
         &mut self,
         start: usize,
@@ -250,7 +251,7 @@ impl<R: Record> Slots<R> {
         self.cursor(slot, next)
     }
 
-    /// The slot at which a scan goes on, and the cursor within its table; none at the end.
+    /// Decodes a scan cursor into the next non-empty slot and the cursor within it. Returns `None` at the end.
     fn position(&self, cursor: u64) -> Option<(usize, u64)> {
         let slot = cursor as usize % SLOTS;
         let next = self.records.next(slot)?;
@@ -258,7 +259,7 @@ impl<R: Record> Slots<R> {
         Some((next, within))
     }
 
-    /// The cursor of `within` in the table of a slot, or of the next slot behind it.
+    /// Encodes a scan cursor, moving to the next non-empty slot if `within` is 0.
     fn cursor(&self, slot: usize, within: u64) -> u64 {
         match within {
             0 => self.records.next(slot + 1).map_or(0, |slot| slot as u64),
@@ -279,7 +280,7 @@ impl<R: Record> Slots<R> {
         self.weighed(sums, rng)?.iter_from_random(rng, marked)
     }
 
-    /// The table of a slot chosen at random, with the chances that `sums` gives it.
+    /// Returns a random slot's table, weighted by `sums`.
     fn weighed(&self, sums: &Sums, rng: &mut Rng) -> Option<&Table<R>> {
         if sums.total() == 0 {
             return None;
@@ -308,7 +309,7 @@ impl<R: Record> Slots<R> {
         }
     }
 
-    /// Hands the table back if the slot has one.
+    /// Inserts a slot's table, or returns it if the slot already has one.
     pub(super) fn absorb_slot(&mut self, slot: usize, table: Table<R>) -> Option<Table<R>> {
         let place = &mut self.places[slot].0;
         if place.is_some() {
@@ -320,12 +321,12 @@ impl<R: Record> Slots<R> {
         None
     }
 
-    /// See [`Tables::divide`](super::Tables::divide).
+    /// See [`Tables::split_points`](super::Tables::split_points).
     pub(super) fn divide(&self, count: usize) -> Option<Vec<usize>> {
         self.records.divide(count)
     }
 
-    /// See [`Tables::take_stretch`](super::Tables::take_stretch).
+    /// See [`Tables::take_range`](super::Tables::take_range).
     pub(super) fn take_stretch(&mut self, slots: Range<usize>) -> Stretch<R> {
         let places = self.places[slots.clone()].iter_mut();
         let tables = slots.zip(places);
@@ -338,7 +339,7 @@ impl<R: Record> Slots<R> {
         stretch
     }
 
-    /// See [`Tables::put_stretch`](super::Tables::put_stretch).
+    /// See [`Tables::put_range`](super::Tables::put_range).
     pub(super) fn put_stretch(&mut self, stretch: Stretch<R>) {
         if self.len() == 0 {
             self.blank = stretch.blank;

@@ -1,26 +1,24 @@
-//! How many records each slot has, summed so that the one with the n-th record is found at once.
+//! Prefix sums of per-slot record counts, for finding the slot of the n-th record quickly.
 //!
-//! A binary indexed tree (Fenwick 1994): node `i`, counted from 1, holds the sum of the `i & -i` slots up to and including
-//! number `i - 1`. A change and a search touch 14 nodes each.
+//! This is a binary indexed tree (Fenwick 1994): node `i`, counted from 1, holds the sum of the `i & -i` slots ending
+//! at slot `i - 1`. Updates and searches touch 14 nodes each.
 
 use super::SLOTS;
 
-/// See the module.
+/// A Fenwick tree with one count per slot.
 pub(super) struct Sums(Box<[u64]>);
 
 impl Sums {
-    /// Nothing anywhere.
     pub(super) fn new() -> Self {
         Sums(vec![0; SLOTS + 1].into_boxed_slice())
     }
 
-    /// Records of all slots.
     #[inline]
     pub(super) fn total(&self) -> usize {
         self.0[SLOTS] as usize
     }
 
-    /// The slot has `more` records than before, or fewer.
+    /// Adds `delta` to a slot's count.
     #[inline]
     pub(super) fn add(&mut self, slot: usize, more: isize) {
         let mut node = slot + 1;
@@ -30,7 +28,7 @@ impl Sums {
         }
     }
 
-    /// Every slot has as many records as `count` says: cheaper than to tell of each where many have changed.
+    /// Rebuilds the tree from `count`, which is cheaper than many single updates.
     pub(super) fn recount(&mut self, count: impl Fn(usize) -> usize) {
         self.0.fill(0);
         for slot in 0..SLOTS {
@@ -43,7 +41,7 @@ impl Sums {
         }
     }
 
-    /// The slot of record number `n`, counted from 0 through the slots in order; `n` must be below the total.
+    /// Returns the slot of the `n`-th record (0-based) in slot order; `n` must be below the total.
     pub(super) fn slot_of(&self, n: usize) -> usize {
         debug_assert!(n < self.total());
         let (mut left, mut slot, mut step) = (n as u64, 0, SLOTS / 2);
@@ -58,13 +56,13 @@ impl Sums {
         slot
     }
 
-    /// The first slot from `slot` on that has a record.
+    /// Returns the first non-empty slot at or after `slot`.
     pub(super) fn next(&self, slot: usize) -> Option<usize> {
         let before = self.before(slot);
         (before < self.total()).then(|| self.slot_of(before))
     }
 
-    /// Records of the slots below `slot`.
+    /// Returns the number of records in slots below `slot`.
     fn before(&self, slot: usize) -> usize {
         let (mut sum, mut node) = (0, slot);
         while node > 0 {
@@ -74,8 +72,8 @@ impl Sums {
         sum as usize
     }
 
-    /// Cuts the slots into `count` stretches of about as many records each; returns where each but the first begins, or none
-    /// if one would have no record.
+    /// Splits the slots into `count` ranges with similar record counts. Returns the start of every range but the first,
+    /// or `None` if one would be empty.
     pub(super) fn divide(&self, count: usize) -> Option<Vec<usize>> {
         let mut last = self.next(0)?;
         let mut begins = Vec::with_capacity(count);
@@ -90,7 +88,7 @@ impl Sums {
         Some(begins)
     }
 
-    /// Bytes.
+    /// Returns heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
         size_of_val(&*self.0)
     }

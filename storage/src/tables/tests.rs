@@ -3,14 +3,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::*;
 use crate::pair::Pair;
 
-/// Every layout of a test: keys in few slots, with many keys each, and in many.
+/// The layouts to test: a single table, a few dense slots, and many sparse slots.
 pub(crate) const LAYOUTS: [Layout; 3] = [
     Layout::Whole,
     Layout::BySlot(few_slots),
     Layout::BySlot(any_slot),
 ];
 
-/// The first slot, the last one, and some between.
+/// Maps keys to the first slot, the last slot and three in between.
 fn few_slots(key: &[u8]) -> u16 {
     [0, 1, 7_000, 7_001, 16_383][usize::from(any_slot(key)) % 5]
 }
@@ -23,7 +23,7 @@ fn any_slot(key: &[u8]) -> u16 {
 }
 
 impl Layout {
-    /// The slot of a key, if keys are kept by slot.
+    /// Returns a key's slot, or `None` for the single-table layout.
     pub(crate) fn slot_of(self, key: &[u8]) -> Option<u16> {
         match self {
             Layout::Whole => None,
@@ -61,7 +61,7 @@ fn a_scan_returns_every_key_that_stays_while_others_come_and_go() {
         (0..staying).for_each(|n| insert(&mut tables, &key(n)));
         let (mut seen, mut cursor, mut fresh) = (BTreeSet::new(), 0, staying);
         for step in 0.. {
-            // As for clients: what the reply says is all that is known.
+            // As for a client, the cursor is the only state kept between calls.
             let mut visit = |pair: &Pair| {
                 seen.insert(pair.key().to_vec());
             };
@@ -152,7 +152,7 @@ fn marked_records_of_all_slots_are_drained_in_turn() {
             tables.mark(tables.hash(&key(n)), &key(n), true);
         }
         assert_eq!(tables.marked(), 300);
-        // Nothing is over: a round asks of each marked record once.
+        // If nothing is removed, one cycle checks each marked record exactly once.
         let (mut at, mut asked, mut out, mut steps) = (0, BTreeMap::new(), Vec::new(), 0);
         loop {
             at = tables.drain_marked(

@@ -1,10 +1,10 @@
-//! The files of a vault: how it is made, so that no half-made one is ever taken for one, opened, locked and set aside.
+//! Metadata store files: atomic creation and replacement, locking and archiving.
 //!
-//! sled 0.34.7 is trusted with a log of few segments that is only ever appended to. While it opens one that was in use, it
-//! overwrites what only the snapshot before needs, without having synced the name of the new one; and it cuts segments off
-//! that the header of the next counts on. Either way a machine that dies then may leave a store that does not open. So the
-//! vault is read from a copy, and what is used is a new store, made of everything that the old one held; so is the store that
-//! takes the place of one whose log has grown long.
+//! sled 0.34.7 is only safe with a short, append-only log. When it opens a used database, it overwrites data that the
+//! previous snapshot needs before the new snapshot's directory entry is fsynced. It also truncates segments on which
+//! the next segment's header depends. A crash at either point can leave a database that does not open. We therefore
+//! read the existing database from a copy and rebuild a fresh one from its contents, both at startup and whenever the
+//! log grows long.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
@@ -25,7 +25,7 @@ const LOCK_POLLS: usize = 30_000;
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MOMENT: Duration = Duration::from_millis(10);
 
-/// What the vault at `dir` holds, or a new one if there is none.
+/// Returns the chunks of the store at `dir`, or those of an empty store if there is none.
 pub(super) fn held(dir: &Path) -> Result<Vec<Piece>, VaultError> {
     match is_there(dir)? {
         true => read(dir),
@@ -33,7 +33,7 @@ pub(super) fn held(dir: &Path) -> Result<Vec<Piece>, VaultError> {
     }
 }
 
-/// Whether there is a vault. One that had been renamed to make room for another gets its name back.
+/// Returns whether a store exists, first rolling back an interrupted replacement.
 fn is_there(dir: &Path) -> Result<bool, VaultError> {
     let last = beside(dir, "last");
     let look = || {
@@ -46,14 +46,14 @@ fn is_there(dir: &Path) -> Result<bool, VaultError> {
     look().map_err(|error| VaultError::of_disk("find", dir, error))
 }
 
-/// Keeps everybody else out until it is dropped.
+/// An exclusive file lock, released on drop.
 #[derive(Debug)]
 pub(super) struct Lock(pub(super) File);
 
 impl Drop for Lock {
     /// Closing is not enough: a child that another thread is starting has a copy of the descriptor.
     fn drop(&mut self) {
-        // If it fails, the lock ends with the last copy.
+        // If unlocking fails, the lock is released when the last descriptor closes.
         let _ = self.0.unlock();
     }
 }
@@ -82,7 +82,7 @@ fn wait_for_lock(log: &File) -> Result<(), TryLockError> {
     Err(TryLockError::WouldBlock)
 }
 
-/// Takes the lock of the vault at `dir`.
+/// Locks the store at `dir`.
 pub(super) fn lock(dir: &Path) -> Result<Lock, VaultError> {
     let path = beside(dir, "lock");
     let file = OpenOptions::new()
@@ -98,11 +98,11 @@ pub(super) fn lock(dir: &Path) -> Result<Lock, VaultError> {
     }
 }
 
-/// Gives the vault at `dir` another name, which it returns: the next [`super::Vault::open`] makes a new one. `stamp` tells the
-/// names apart, a time for instance. None if there is no vault.
+/// Renames the store at `dir`, so that the next [`super::MetaStore::open`] creates a new one. `stamp`, such as a
+/// timestamp, makes the name unique. Returns the new path, or `None` if there is no store.
 ///
 /// # Errors
-/// A process uses it, there is one of that name already, or the disk fails.
+/// The store is in use, the new name exists, or I/O fails.
 pub fn set_aside(dir: &Path, stamp: &str) -> Result<Option<PathBuf>, VaultError> {
     let _lock = lock(dir)?;
     let aside = beside(dir, &format!("old-{stamp}"));
@@ -119,7 +119,7 @@ pub fn set_aside(dir: &Path, stamp: &str) -> Result<Option<PathBuf>, VaultError>
     Ok(Some(aside))
 }
 
-/// What the store at `dir` holds, which no process uses.
+/// Reads all chunks from a copy of the closed database at `dir`.
 fn read(dir: &Path) -> Result<Vec<Piece>, VaultError> {
     let copy = beside(dir, "copy");
     let fails = |error| VaultError::of_disk("copy", dir, error);
@@ -131,7 +131,7 @@ fn read(dir: &Path) -> Result<Vec<Piece>, VaultError> {
     Ok(held)
 }
 
-/// Makes a store that holds `held`, and waits until all of it is on the disk, where [`replace`] finds it.
+/// Builds and fsyncs a temporary database that contains `stored`, for [`replace`] to install.
 pub(super) fn prepare(dir: &Path, held: Vec<Piece>) -> Result<(), VaultError> {
     let new = beside(dir, "tmp");
     let fails = |error| VaultError::of_disk("make", dir, error);
@@ -142,19 +142,19 @@ pub(super) fn prepare(dir: &Path, held: Vec<Piece>) -> Result<(), VaultError> {
     }
     let make = || {
         open_sled(&new, dir)?.write(&batch, dir)?;
-        // It writes snapshots by their paths until it is closed, as it is once another has opened it.
+        // sled writes snapshots by path until it is closed. Reopening proves that the first instance has closed.
         let _closed = open_sled(&new, dir)?;
         sync_all(&new).map_err(fails)
     };
     let made = make();
     if made.is_err() {
-        // On a full disk what is left of it would only be in the way.
+        // Remove the partial database; the disk may be full.
         remove_all(&new).map_err(fails)?;
     }
     made
 }
 
-/// Gives the new store the place of the one at `dir`, if there is one, and opens it.
+/// Installs the prepared database at `dir`, replacing any existing one, and opens it.
 pub(super) fn replace(dir: &Path) -> Result<Store, VaultError> {
     let last = beside(dir, "last");
     let fails = |error| VaultError::of_disk("replace", dir, error);
@@ -217,7 +217,7 @@ fn sync_all(dir: &Path) -> io::Result<()> {
     sync(dir)
 }
 
-/// `vault` is what errors tell of.
+/// Opens sled at `dir`. Errors refer to `store_path`.
 fn open_sled(dir: &Path, vault: &Path) -> Result<Store, VaultError> {
     let tidied = insist(|| remove_half_written(dir));
     tidied.map_err(|error| VaultError::of_disk("tidy", vault, error))?;
@@ -226,7 +226,7 @@ fn open_sled(dir: &Path, vault: &Path) -> Result<Store, VaultError> {
         drop(hold(dir)?);
     }
     let config = sled::Config::new().path(dir).flush_every_ms(None);
-    // Some damage makes it panic; nothing of what it did is looked at afterwards.
+    // sled panics on some corruption. None of its state is used after a panic.
     let opened = catch_unwind(AssertUnwindSafe(|| {
         insist(|| match config.open() {
             Err(sled::Error::Io(error)) => Err(error),
@@ -248,8 +248,8 @@ fn open_sled(dir: &Path, vault: &Path) -> Result<Store, VaultError> {
     })
 }
 
-/// What `attempt` returns when it has the descriptors that it needs. Half of what it is a part of may be done, so it waits for as
-/// long as that takes.
+/// Retries `attempt` until it has enough file descriptors. Never gives up, because the caller may be midway through a
+/// multi-step change.
 fn insist<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
     loop {
         match attempt() {
@@ -263,7 +263,7 @@ fn insist<T>(attempt: impl Fn() -> io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// A snapshot that sled had not finished; it would read it as if it had.
+/// Deletes unfinished sled snapshots, which sled would otherwise load.
 fn remove_half_written(dir: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -280,14 +280,14 @@ fn remove_half_written(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes sure that the ballast is there, unless there is no room for it.
+/// Creates the ballast if it is missing, unless the disk is full.
 pub(super) fn keep_ballast(dir: &Path, bytes: u64) -> Result<(), VaultError> {
     if bytes == 0 || has_ballast(dir, bytes) {
         return Ok(());
     }
     let path = beside(dir, "ballast");
     match fill(&path, bytes) {
-        // What is left of it would only be in the way.
+        // Remove the partial file.
         Err(error) if error.kind() == ErrorKind::StorageFull => drop_ballast(dir).map(drop),
         filled => filled.map_err(|error| VaultError::of_disk("fill", &path, error)),
     }
@@ -297,7 +297,7 @@ pub(super) fn has_ballast(dir: &Path, bytes: u64) -> bool {
     fs::metadata(beside(dir, "ballast")).is_ok_and(|found| found.len() >= bytes)
 }
 
-/// False if there is none.
+/// Deletes the ballast. Returns whether it existed.
 pub(super) fn drop_ballast(dir: &Path) -> Result<bool, VaultError> {
     let path = beside(dir, "ballast");
     match fs::remove_file(&path) {
@@ -307,7 +307,7 @@ pub(super) fn drop_ballast(dir: &Path) -> Result<bool, VaultError> {
     }
 }
 
-/// Written, not just stretched: a hole takes no room.
+/// Writes actual zeros, because a sparse file reserves no space.
 fn fill(path: &Path, bytes: u64) -> io::Result<()> {
     let mut file = File::create(path)?;
     let zeros = [0; 1 << 16];
@@ -324,7 +324,7 @@ fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// `cluster.db` and `tmp` make `cluster.db.tmp`.
+/// Appends a suffix: `cluster.db` and `tmp` give `cluster.db.tmp`.
 fn beside(dir: &Path, suffix: &str) -> PathBuf {
     let mut name = dir.as_os_str().to_owned();
     name.push(".");

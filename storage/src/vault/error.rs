@@ -1,69 +1,60 @@
-//! Why a vault cannot be used.
+//! Metadata store errors.
 
 use std::error::Error;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// See the module. Whatever it is, the node must not go on as if it remembered.
+/// A metadata store failure. The node must not continue as if its state were persisted.
 #[derive(Debug)]
 pub enum VaultError {
-    /// Another process uses it.
+    /// Another process holds the lock.
     Locked {
-        /// The file that it holds.
+        /// The lock file.
         path: PathBuf,
     },
-    /// The disk has no room, and the ballast is gone already.
+    /// The disk is full and the ballast has already been released.
     Full {
-        /// The vault.
         path: PathBuf,
-        /// What the system says.
         source: io::Error,
     },
-    /// The disk fails, or the files are not ours to use.
+    /// An I/O or permission error.
     Disk {
-        /// The attempt, a verb.
+        /// The failed operation, as a verb.
         doing: &'static str,
-        /// Of what.
         path: PathBuf,
-        /// What the system says.
         source: io::Error,
     },
-    /// The store does not understand its own files.
+    /// sled cannot read its files.
     Unreadable {
-        /// The vault.
         path: PathBuf,
-        /// What the store says.
+        /// sled's error message.
         reason: String,
     },
-    /// A value is not what was written.
+    /// A stored value is corrupt.
     Damaged {
-        /// The vault.
         path: PathBuf,
-        /// Where.
         key: Vec<u8>,
-        /// How it shows.
         why: Damage,
     },
-    /// An earlier error has ended its use.
+    /// The store is unusable because of an earlier error.
     Done {
-        /// The vault.
         path: PathBuf,
     },
 }
 
-/// How damage shows.
+/// The kind of corruption detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Damage {
-    /// It must be there and is not.
+    /// A required key or chunk is missing.
     Missing,
-    /// Bytes are missing, or there are too many.
+    /// The length does not match the header.
     Length,
-    /// Written by a version that this one does not know.
+    /// The format version is unknown.
     Version,
-    /// The checksum is another one.
+    /// The checksum does not match.
     Checksum,
-    /// The key is none that this version writes.
+    /// The chunk key is malformed.
     Key,
 }
 

@@ -1,4 +1,4 @@
-//! A second copy of what the vault holds, for people: written after it, never read by the node.
+//! A human-readable export of the metadata store. It is written after the store and never read by the node.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -6,10 +6,10 @@ use std::path::Path;
 
 use crate::disk::sync_parent;
 
-/// Replaces the file at `path` by `text`: whoever looks sees the old text or the new one.
+/// Atomically replaces the file at `path` with `text`.
 ///
 /// # Errors
-/// The disk fails; the old text is still there.
+/// I/O fails; the file is never left partially written.
 pub fn export(path: &Path, text: &str) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");

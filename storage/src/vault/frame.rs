@@ -1,5 +1,5 @@
-//! A value as it is on the disk: `[length u32][version u8][crc32c u32][bytes]`, numbers with the low byte first. The checksum
-//! covers the key, the length and the version too, so a value that turns up under another key is found out.
+//! The on-disk value format: `[length u32][version u8][crc32c u32][bytes]`, little endian. The checksum also covers the
+//! key, length and version, so a value stored under the wrong key is detected.
 
 use crc::{CRC_32_ISCSI, Crc};
 
@@ -9,9 +9,9 @@ const CRC: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
 const VERSION: u8 = 1;
 const HEADER: usize = 9;
 
-/// `value` of `key`, as it is written.
+/// Adds the header to the value of `key`.
 pub(super) fn frame(key: &[u8], value: &[u8]) -> Vec<u8> {
-    // A value of this size would be a bug, and the length must not lie.
+    // Such a large value would be a bug; do not silently truncate its length.
     let length = u32::try_from(value.len()).expect("a value of the vault is far below 4 GiB");
     let mut framed = Vec::with_capacity(HEADER + value.len());
     framed.extend_from_slice(&length.to_le_bytes());
@@ -21,7 +21,7 @@ pub(super) fn frame(key: &[u8], value: &[u8]) -> Vec<u8> {
     framed
 }
 
-/// The value in `framed`, if it is whole and of `key`.
+/// Verifies `framed` against `key` and returns its value.
 pub(super) fn deframe<'a>(key: &[u8], framed: &'a [u8]) -> Result<&'a [u8], Damage> {
     let Some((header, value)) = framed.split_first_chunk::<HEADER>() else {
         return Err(Damage::Length);
@@ -78,7 +78,7 @@ mod tests {
             match rng.below(4) {
                 0 => framed.truncate(rng.below(whole.len())),
                 1 => framed.extend((0..=rng.below(9)).map(|_| rng.bits() as u8)),
-                // A checksum of 32 bits finds every burst of up to 32.
+                // CRC-32 detects every burst error of up to 32 bits.
                 2 => {
                     let at = rng.below(whole.len());
                     framed[at] ^= 1 << rng.below(8);

@@ -1,20 +1,24 @@
-//! What a node must not forget of its cluster: a few keys, each change of which is on the disk before anybody hears of it.
+//! The metadata store: a small key-value store for a node's cluster state. Each commit is durable before it returns.
 //!
 //! ```text
-//!   cluster.db/          sled: mod.rs reads and writes it, birth.rs makes it and moves it
-//!   cluster.db.tmp/      one that is being made; nobody has relied on it
-//!   cluster.db.last/     the one whose place it is about to take
-//!   cluster.db.copy/     what was read when the vault was opened
-//!   cluster.db.lock      held while a process uses the vault
-//!   cluster.db.ballast   room that is given up when the disk is full
-//!   cluster.db.old-<t>   what was set aside
+//!   cluster.db/          the sled database: mod.rs reads and writes it, files.rs creates and replaces it
+//!   cluster.db.tmp/      a replacement under construction, not yet in use
+//!   cluster.db.last/     the previous database, during a replacement
+//!   cluster.db.copy/     a scratch copy, read at startup
+//!   cluster.db.lock      locked while a process uses the store
+//!   cluster.db.ballast   reserved space, released when the disk is full
+//!   cluster.db.old-<t>   an archived store
 //! ```
 //!
-//! A value is framed (`frame.rs`) and cut into pieces (`pieces.rs`). Five habits of sled 0.34.7 are dealt with here: its `flush`
-//! does not sync, so the vault does; it reads half-written snapshots of its own, so they are removed before it opens; it
-//! overwrites what it still needs, so it is read from a copy and made anew before it grows long (`birth.rs`); it syncs no page
-//! that is too large for a segment, so the pieces are small; and it remembers an error for ever, so a vault that has met one is
-//! done.
+//! Values are checksummed (`frame.rs`) and split into chunks (`chunks.rs`). The module works around five problems in
+//! sled 0.34.7:
+//!
+//! - `flush` does not fsync, so we fsync its log ourselves.
+//! - It loads its own partial snapshots, so we delete them before opening.
+//! - It overwrites data that it still needs, so we read from a copy and rebuild the database before its log grows
+//!   (`files.rs`).
+//! - It never fsyncs pages too large for a segment, so chunks are small.
+//! - Its errors are sticky, so the store is unusable after one.
 
 mod birth;
 mod error;
@@ -37,33 +41,33 @@ use self::frame::{deframe, frame};
 use self::pieces::Piece;
 use crate::disk::spare;
 
-/// Bytes kept so that a full disk can be lived through once.
+/// Bytes of disk space reserved to survive one disk-full error.
 pub const BALLAST: u64 = 8 << 20;
 
-/// Bytes that may be appended to a store before another takes its place: two of sled's segments, so none is cut off.
+/// Log bytes after which the database is rebuilt: two sled segments, so sled never truncates one.
 const LONG: usize = 1 << 20;
 
-/// One change of a commit: what a key holds from now on, none = nothing.
+/// A key and its new value; `None` deletes the key.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
 
-/// A key of the vault's own: without it the directory holds no vault, or not all of one.
+/// A reserved key. Without it, the directory does not hold a complete store.
 const FORMAT_KEY: &[u8] = b"\0format";
 const FORMAT: &[u8] = b"almandine vault 1";
 
-/// See the module.
+/// An open, exclusively locked metadata store.
 #[derive(Debug)]
 pub struct Vault {
     dir: PathBuf,
-    /// None once an error has made it useless.
+    /// `None` after a fatal error.
     store: Option<Store>,
-    /// Of each key, how many pieces there are.
+    /// Number of chunks stored for each key.
     pieces: BTreeMap<Vec<u8>, u32>,
     ballast: u64,
-    /// Held for the life of the vault.
+    /// Held until the store is dropped.
     _lock: birth::Lock,
 }
 
-/// sled, and a descriptor of its log to sync it by. Once it is dropped, sled has released its files.
+/// A sled database and a descriptor for fsyncing its log. Dropping it waits until sled has released its files.
 #[derive(Debug)]
 struct Store {
     db: sled::Db,
@@ -74,22 +78,22 @@ struct Store {
 }
 
 impl Vault {
-    /// Opens the vault at `dir`, or makes an empty one if there is none.
+    /// Opens the store at `dir`, creating an empty one if needed.
     ///
     /// # Errors
-    /// Another process has it, the disk fails, or it is damaged: then nothing is repaired and nothing guessed.
+    /// Another process holds the lock, I/O fails, or the data is corrupt. No repair is attempted.
     pub fn open(dir: &Path) -> Result<Vault, VaultError> {
         Vault::open_with_ballast(dir, BALLAST)
     }
 
-    /// [`Vault::open`] with another amount of ballast than [`BALLAST`].
+    /// Like [`MetaStore::open`], with a ballast size other than [`BALLAST`].
     ///
     /// # Errors
-    /// As for [`Vault::open`].
+    /// As for [`MetaStore::open`].
     pub fn open_with_ballast(dir: &Path, ballast: u64) -> Result<Vault, VaultError> {
         let lock = birth::lock(dir)?;
         let opened = match open_store(dir) {
-            // sled cannot even read without room to write.
+            // sled needs free space even to read.
             Err(VaultError::Full { .. }) if birth::drop_ballast(dir)? => open_store(dir),
             opened => opened,
         };
@@ -104,10 +108,10 @@ impl Vault {
         })
     }
 
-    /// Everything that the vault holds.
+    /// Reads all keys and values.
     ///
     /// # Errors
-    /// A value is damaged, or the disk fails.
+    /// A value is corrupt or I/O fails.
     pub fn load(&self) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, VaultError> {
         let mut values = BTreeMap::new();
         let held = self.store()?.held(&self.dir)?;
@@ -121,20 +125,19 @@ impl Vault {
         Ok(values)
     }
 
-    /// Makes all of `changes` or, if the machine dies, none of them. When it returns, they are on the disk. Of several
-    /// changes of one key the last counts.
+    /// Applies `changes` atomically and durably. If a key occurs several times, the last change wins.
     ///
     /// # Errors
-    /// The changes may or may not be on the disk, and the vault is of no more use: the process must end.
+    /// The changes may or may not be durable. The store is unusable, and the process must exit.
     pub fn commit(&mut self, changes: &[Change]) -> Result<(), VaultError> {
         self.commit_by(|vault| vault.write(changes))
     }
 
-    /// As [`Vault::commit`], but a machine that dies may leave some of the changes, each of them whole. Quicker for short
-    /// values: sled waits for the disk twice in a transaction, and once without.
+    /// Like [`MetaStore::commit`], but atomic only per change, so a crash may keep a subset. Faster for short values:
+    /// sled waits for the disk twice in a transaction and once without.
     ///
     /// # Errors
-    /// As for [`Vault::commit`].
+    /// As for [`MetaStore::commit`].
     pub fn commit_independent(&mut self, changes: &[Change]) -> Result<(), VaultError> {
         self.commit_by(|vault| vault.write_independent(changes))
     }
@@ -154,19 +157,19 @@ impl Vault {
         outcome
     }
 
-    /// Puts a new store in the place of one that has grown long, unless the disk has no room for it now.
+    /// Rebuilds the database if its log has grown too long, unless the disk is full.
     fn shorten(&mut self) -> Result<(), VaultError> {
         if self.store()?.written < LONG {
             return Ok(());
         }
         if !spare::keep() {
-            // Too many files are open to make another. It is tried again as below.
+            // Out of file descriptors. Retry after another `COMPACT_AFTER` bytes.
             self.store_mut()?.written = 0;
             return Ok(());
         }
         let held = self.store()?.held(&self.dir)?;
         match birth::prepare(&self.dir, held) {
-            // It is tried again when as much more has been written.
+            // Retry after another `COMPACT_AFTER` bytes.
             Err(VaultError::Full { .. }) => self.store_mut()?.written = 0,
             prepared => {
                 prepared?;
@@ -177,7 +180,7 @@ impl Vault {
         Ok(())
     }
 
-    /// Whether the room is still there that is kept for a full disk; without it the next full disk ends the process.
+    /// Returns whether the ballast still exists. Without it, the next disk-full error is fatal.
     pub fn has_ballast(&self) -> bool {
         self.ballast == 0 || birth::has_ballast(&self.dir, self.ballast)
     }
@@ -202,7 +205,7 @@ impl Vault {
         self.store_mut()?.write(&batch, &dir)
     }
 
-    /// One piece that takes the place of one or none needs no transaction.
+    /// Skips the transaction if every change writes one chunk over at most one chunk.
     fn write_independent(&mut self, changes: &[Change]) -> Result<(), VaultError> {
         let single = |(key, value): &Change| {
             let framed = frame(key, value.as_deref()?);
@@ -219,7 +222,7 @@ impl Vault {
         self.store_mut()?.insert(singles, &dir)
     }
 
-    /// Gives the ballast up and opens the store anew, which remembers that it had no room. False if the ballast is gone.
+    /// Deletes the ballast and reopens sled to clear its sticky error. Returns `false` if there was no ballast.
     fn make_room(&mut self) -> Result<bool, VaultError> {
         self.store = None;
         if !birth::drop_ballast(&self.dir)? {
@@ -243,8 +246,8 @@ impl Vault {
     }
 }
 
-/// A new store that holds what the vault at `dir` held, and of each key how many pieces there are. Everything is read once before:
-/// what is damaged must be known before anybody relies on the rest, and is left as it is.
+/// Rebuilds the database at `dir` and returns it with each key's chunk count. Verifies all values first, so that
+/// corruption is reported before any data is used and the files are left untouched.
 fn open_store(dir: &Path) -> Result<(Store, BTreeMap<Vec<u8>, u32>), VaultError> {
     let held = birth::held(dir)?;
     let mut found = pieces::gather(&held, dir)?;
@@ -265,13 +268,13 @@ fn open_store(dir: &Path) -> Result<(Store, BTreeMap<Vec<u8>, u32>), VaultError>
 }
 
 impl Store {
-    /// Everything in it, in pieces.
+    /// Reads all chunks.
     fn held(&self, dir: &Path) -> Result<Vec<Piece>, VaultError> {
         let held: sled::Result<_> = self.db.iter().collect();
         held.map_err(|error| VaultError::of_sled("read", dir, &error))
     }
 
-    /// One transaction, then everything that sled has written is synced.
+    /// Applies `batch` in one transaction and fsyncs.
     fn write(&mut self, batch: &sled::Batch, dir: &Path) -> Result<(), VaultError> {
         let done = self.db.transaction(|keys| {
             keys.apply_batch(batch)?;
@@ -287,7 +290,7 @@ impl Store {
         self.sync(dir)
     }
 
-    /// The same without a transaction.
+    /// Inserts chunks without a transaction and fsyncs.
     fn insert(&mut self, pieces: Vec<Piece>, dir: &Path) -> Result<(), VaultError> {
         for (name, piece) in pieces {
             let inserted = self.db.insert(name, piece);

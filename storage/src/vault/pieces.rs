@@ -1,8 +1,7 @@
-//! Values in pieces: sled keeps a page that does not fit into a quarter of a segment in a file that it never syncs. A page has
-//! at most a few dozen keys, so with small values no page grows so large.
+//! Splits values into chunks. sled stores pages larger than a quarter segment in separate files that it never fsyncs. A
+//! page holds at most a few dozen keys, so small chunks keep every page below that size.
 //!
-//! A piece's key is `[length of the key u16][key][number of the piece u32]`, numbers with the high byte first: the pieces of a
-//! value follow each other in order.
+//! A chunk's key is `[key length u16][key][chunk index u32]`, big endian, so the chunks of a value sort in order.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,17 +10,17 @@ use sled::IVec;
 
 use super::error::{Damage, VaultError};
 
-/// Bytes of one piece; sixteen of them are half of what a page may hold.
+/// Chunk size in bytes; sixteen chunks fill half of the largest safe page.
 const PIECE: usize = 4096;
 
-/// A piece and its name, as sled keeps them.
+/// A chunk's sled key and data.
 pub(super) type Piece = (IVec, IVec);
 
-/// Framed values and the numbers of their pieces.
+/// Each key's framed value and chunk count.
 pub(super) type Gathered = BTreeMap<Vec<u8>, (Vec<u8>, u32)>;
 
-/// Notes in `batch` that `key` holds `framed` (none = nothing) from now on, where it had `before` pieces. Returns how many it
-/// has now.
+/// Adds to `batch` the writes that replace `key`'s `before` chunks with `framed`, or delete them for `None`. Returns
+/// the new chunk count.
 pub(super) fn put(key: &[u8], framed: Option<&[u8]>, before: u32, batch: &mut sled::Batch) -> u32 {
     let mut after = 0;
     for piece in framed.into_iter().flat_map(|framed| framed.chunks(PIECE)) {
@@ -34,18 +33,18 @@ pub(super) fn put(key: &[u8], framed: Option<&[u8]>, before: u32, batch: &mut sl
     after
 }
 
-/// Whether a framed value is a single piece.
+/// Returns whether a framed value fits in one chunk.
 pub(super) fn is_single(framed: &[u8]) -> bool {
     framed.len() <= PIECE
 }
 
-/// A value of a single piece.
+/// Returns the only chunk of a small value.
 pub(super) fn whole(key: &[u8], framed: &[u8]) -> Piece {
     assert!(is_single(framed), "this value needs several pieces");
     (name(key, 0).into(), framed.into())
 }
 
-/// All values that the vault at `path` holds, put together.
+/// Reassembles all values from their chunks. `path` is used in errors.
 pub(super) fn gather(held: &[Piece], path: &Path) -> Result<Gathered, VaultError> {
     let mut gathered = Gathered::new();
     for (name, piece) in held {

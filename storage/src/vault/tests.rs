@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::*;
 use crate::Rng;
 
-/// A place for a vault, empty at first and at last.
+/// A temporary directory for a store, removed on drop.
 struct Place(PathBuf);
 
 impl Place {
@@ -66,7 +66,7 @@ fn what_is_committed_is_there_again() {
     assert_eq!(place.open().unwrap().load().unwrap(), expected);
 }
 
-/// Also values that shrink and grow, and many of them, so that sled splits, merges and moves its pages.
+/// Uses many values that grow and shrink, so that sled splits, merges and moves pages.
 #[test]
 fn random_changes_give_what_a_map_gives() {
     let place = Place::new();
@@ -230,7 +230,7 @@ fn a_vault_stays_short_however_much_is_committed() {
     }
 }
 
-/// Writes into the store past the vault.
+/// Writes directly to sled, bypassing the metadata store.
 fn tamper(place: &Place, write: impl Fn(&sled::Db)) {
     place.open().unwrap().commit(&[change("a", "1")]).unwrap();
     let db = sled::open(place.dir()).unwrap();
@@ -261,7 +261,7 @@ fn damage_is_told_with_its_place_and_nothing_is_guessed() {
     }
 }
 
-/// Bits flipped in sled's own files: the vault opens with what some commit has left, or says why it does not.
+/// After bit flips in sled's files, the store either fails to open or holds the state of some commit.
 #[test]
 fn rotten_files_are_an_error_or_an_earlier_state() {
     let mut rng = Rng::new(11);

@@ -1,11 +1,11 @@
-//! Who is near whom: a graph through which the nearest vectors are found in few steps (HNSW: Malkov and Yashunin, 2016).
+//! An HNSW graph for approximate nearest neighbour search (Malkov and Yashunin, 2016).
 //!
 //! ```text
-//!   level 2     o ────────────────── o          few nodes, long ways: a search comes down from here
+//!   level 2     o ────────────────── o          few nodes, long links: searches start here
 //!   level 1     o ─────── o ──────── o ── o
-//!   level 0     o ─ o ─ o ─ o ─ o ─ o ─ o ─ o   all nodes, each linked with the nearest
+//!   level 0     o ─ o ─ o ─ o ─ o ─ o ─ o ─ o   all nodes, each linked to its nearest neighbours
 //! ```
-//! All links go both ways, as Redis demands of files: so a node that goes knows who loses a link.
+//! All links are bidirectional, as Redis requires in RDB files, so a removal can find every incoming link.
 
 use super::rows::Rows;
 use super::vectors::{Direction, Vectors};
@@ -14,23 +14,23 @@ use crate::Rng;
 
 /// The highest level that a node can have.
 pub(super) const LEVEL_MAX: usize = 16;
-/// More links on a level make no search better, only longer, whatever a client asks for.
+/// Caps the client's `M`; more links only slow searches down.
 const LINKS_MAX: usize = 256;
-/// The same of the neighbours that are looked at for a new node.
+/// Caps the client's EF for insertion, for the same reason.
 const EFFORT_MAX: usize = 4096;
-/// Neighbours of a new node that a further one is compared with, and how many of them at once.
+/// The diversity check compares a candidate with at most this many chosen neighbours, in batches of `BATCH`.
 const COMPARED: usize = 64;
 const TOGETHER: usize = 4;
-/// Pairs that are compared when a node has gone, and with how many others each node is at least.
+/// Budget of pairs compared when repairing links after a removal, and the minimum per node.
 const PAIRS: usize = 1 << 14;
 const PARTNERS_MIN: usize = 8;
 
 /// The links of a vector.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Node {
-    /// On level 0.
+    /// Links on level 0.
     ground: Vec<u32>,
-    /// On the levels above.
+    /// Links on the higher levels.
     upper: Vec<Vec<u32>>,
 }
 
@@ -42,12 +42,11 @@ impl Node {
         }
     }
 
-    /// With links on each level.
     pub(super) fn with_links(ground: Vec<u32>, upper: Vec<Vec<u32>>) -> Self {
         Node { ground, upper }
     }
 
-    /// The highest level that it is on.
+    /// Returns the node's highest level.
     pub(super) fn level(&self) -> usize {
         self.upper.len()
     }
@@ -66,7 +65,7 @@ impl Node {
         }
     }
 
-    /// Bytes on the heap.
+    /// Returns heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
         let upper = self
             .upper
@@ -76,13 +75,13 @@ impl Node {
     }
 }
 
-/// See the module. Its nodes have the numbers of the vectors.
+/// The HNSW graph. A node has the same index as its vector.
 #[derive(Debug, Clone)]
 pub(super) struct Graph {
     pub(super) nodes: Rows<Node>,
-    /// A node of the highest level.
+    /// The entry point, a node on the highest level.
     pub(super) entry: u32,
-    /// What a new node is linked with on each level; twice as many are the most that a node has on level 0.
+    /// `M`: links per new node and level. Level 0 allows twice as many.
     links: usize,
 }
 
@@ -95,7 +94,6 @@ impl Graph {
         }
     }
 
-    /// Number of nodes.
     pub(super) fn len(&self) -> u32 {
         self.nodes.len()
     }
@@ -108,7 +106,7 @@ impl Graph {
         self.nodes.get_mut(number)[0].links_mut(level)
     }
 
-    /// The highest level of all nodes.
+    /// Returns the level of the entry point.
     pub(super) fn level(&self) -> usize {
         match self.nodes.len() {
             0 => 0,
@@ -116,7 +114,7 @@ impl Graph {
         }
     }
 
-    /// Most links of a node, unless it would have none without more.
+    /// Returns the link limit for a level. It may be exceeded to keep a node reachable.
     pub(super) fn room(&self, level: usize) -> usize {
         if level == 0 {
             self.links * 2
@@ -125,12 +123,12 @@ impl Graph {
         }
     }
 
-    /// Bytes on the heap, without those of each node.
+    /// Returns heap usage in bytes, excluding the link lists.
     pub(super) fn memory(&self) -> usize {
         self.nodes.memory()
     }
 
-    /// Begins a search on level 0 for the `most` nearest vectors; none if there are no vectors.
+    /// Starts a level 0 search for the `limit` nearest vectors. Returns `None` if the graph is empty.
     pub(super) fn walk(
         &self,
         vectors: &Vectors,
@@ -142,7 +140,7 @@ impl Graph {
         (count > 0).then(|| Walk::new(self.descend(vectors, from, 0), count, most, effort))
     }
 
-    /// The node nearest to `from` that is found on the way from the top to the level above `level`, or the entry.
+    /// Descends greedily from the entry point through the levels above `level`, and returns the nearest node found.
     fn descend(&self, vectors: &Vectors, from: Direction<'_>, level: usize) -> Neighbour {
         let mut found = Vec::new();
         vectors.distances(from, &[self.entry], &mut found);
@@ -176,7 +174,7 @@ impl Graph {
         walk.end()
     }
 
-    /// Links the vector that came last. `effort` neighbours are looked at on each level.
+    /// Links the most recently added vector, considering `effort` candidates per level.
     pub(super) fn insert(&mut self, vectors: &Vectors, effort: usize, rng: &mut Rng) {
         let (number, top) = (self.nodes.len(), self.level());
         let effort = effort.min(EFFORT_MAX);
@@ -200,7 +198,7 @@ impl Graph {
         }
     }
 
-    /// Links a node with some of those near to it, in all directions.
+    /// Links a node to a diverse subset of its nearest candidates.
     fn connect(&mut self, vectors: &Vectors, number: u32, found: &[Neighbour], level: usize) {
         let (mut chosen, mut numbers, mut others) = (Vec::new(), Vec::new(), Vec::new());
         let mut distances = Vec::new();
@@ -209,7 +207,7 @@ impl Graph {
                 break;
             }
             let from = vectors.get(near.number());
-            // Whoever is nearer to one that was chosen is reached through that.
+            // A candidate that is closer to an already chosen neighbour is reachable through it.
             let is_apart = numbers
                 .chunks(TOGETHER)
                 .take(COMPARED / TOGETHER)
@@ -237,7 +235,7 @@ impl Graph {
         }
     }
 
-    /// Links a node that has no links with the one of `found` that has fewest, whatever the room: nobody must be out of reach.
+    /// Links an isolated node to the candidate with the fewest links, ignoring the limit, so that it is reachable.
     fn take_in(&mut self, number: u32, found: &[Neighbour], level: usize) {
         let others = found.iter().map(|near| near.number());
         let others = others.filter(|other| *other != number);
@@ -246,7 +244,8 @@ impl Graph {
         }
     }
 
-    /// Links a new node with another one, which may have to give up a link for it; false if it keeps what it has.
+    /// Links a new node to `candidate`, which may drop its farthest link to stay within the limit. Returns whether a
+    /// link was made.
     fn link(&mut self, vectors: &Vectors, number: u32, near: Neighbour, level: usize) -> bool {
         let other = near.number();
         let links = self.node(other).links(level);
@@ -276,7 +275,7 @@ impl Graph {
         self.links_mut(other, level).retain(|link| *link != one);
     }
 
-    /// Takes a node out, and links those that it was linked with. The last node gets its number. Called before the vector goes.
+    /// Removes a node and reconnects its neighbours. The last node takes its index. Call before removing the vector.
     pub(super) fn swap_remove(&mut self, vectors: &Vectors, number: u32) {
         let node = std::mem::take(&mut self.nodes.get_mut(number)[0]);
         for level in 0..=node.level() {
@@ -309,16 +308,16 @@ impl Graph {
         }
     }
 
-    /// Who is on the highest level when the entry goes.
+    /// Picks the entry point that replaces a removed one.
     fn successor(&self, entry: &Node, number: u32) -> u32 {
         let levels = (0..=entry.level()).rev();
         let neighbours = levels.flat_map(|level| entry.links(level));
         let highest = neighbours.copied().next();
-        // Only who was alone has no neighbours.
+        // Only an isolated node has no neighbours.
         highest.unwrap_or_else(|| u32::from(number == 0 && self.nodes.len() > 1))
     }
 
-    /// Nodes that have lost a link each get another one among themselves, the nearest pairs first.
+    /// Links the former neighbours of a removed node to each other, nearest pairs first.
     fn repair(&mut self, vectors: &Vectors, nodes: &[u32], level: usize) {
         let partners = (PAIRS / nodes.len().max(1)).max(PARTNERS_MIN);
         let (mut pairs, mut distances) = (Vec::new(), Vec::new());
@@ -348,10 +347,10 @@ impl Graph {
         }
     }
 
-    /// Links a node that has lost all links with one that can be reached.
+    /// Links an isolated node to a reachable one.
     fn bring_back(&mut self, vectors: &Vectors, number: u32) {
         if self.entry == number {
-            // Nothing else can be reached from there.
+            // An isolated entry point reaches nothing, so pick another.
             let is_linked = |other: &u32| !self.node(*other).links(0).is_empty();
             self.entry = (0..self.nodes.len()).find(is_linked).unwrap_or(number);
         }

@@ -1,18 +1,17 @@
-//! Sums over the components of vectors, by the instructions that the processor has.
+//! SIMD distance kernels with runtime CPU dispatch.
 //!
-//! Each function takes one vector and the numbers of many, so that the processor is asked once, and the vectors that come
-//! next are on their way from memory while one is summed up.
+//! Each function compares one vector with a batch of rows, so dispatch happens once and later rows can be prefetched.
 
 use multiversion::multiversion;
 
 use super::rows::Rows;
 use crate::table::prefetch;
 
-/// Vectors that are fetched ahead.
+/// Prefetch distance in vectors.
 const AHEAD: usize = 4;
 const CACHE_LINE: usize = 64;
 
-/// Lanes of a sum of floats. Redis adds up as many side by side where the processor has AVX2.
+/// Accumulator lanes for float sums, as many as Redis uses with AVX2.
 const LANES: usize = 16;
 
 /// Calls `sum` with each row, and appends what it returns.
@@ -34,7 +33,7 @@ fn each<T>(rows: &Rows<T>, numbers: &[u32], sums: &mut Vec<f32>, sum: impl Fn(&[
     }
 }
 
-/// Products of floats.
+/// Computes `f32` dot products.
 #[multiversion(targets("x86_64+avx2+fma"))]
 pub(super) fn of_floats(from: &[f32], rows: &Rows<f32>, numbers: &[u32], sums: &mut Vec<f32>) {
     each(rows, numbers, sums, |to| {
@@ -52,7 +51,7 @@ pub(super) fn of_floats(from: &[f32], rows: &Rows<f32>, numbers: &[u32], sums: &
     });
 }
 
-/// Products of whole numbers: of as many components as a vector can have they fit into 32 bits.
+/// Computes `i8` dot products, which fit in 32 bits even at the maximum dimension.
 #[multiversion(targets("x86_64+avx2"))]
 pub(super) fn of_bytes(from: &[i8], rows: &Rows<i8>, numbers: &[u32], sums: &mut Vec<f32>) {
     each(rows, numbers, sums, |to| {
@@ -62,7 +61,7 @@ pub(super) fn of_bytes(from: &[i8], rows: &Rows<i8>, numbers: &[u32], sums: &mut
     });
 }
 
-/// How many bits differ.
+/// Computes Hamming distances.
 #[multiversion(targets("x86_64+avx2+popcnt"))]
 pub(super) fn of_bits(from: &[u64], rows: &Rows<u64>, numbers: &[u32], sums: &mut Vec<f32>) {
     each(rows, numbers, sums, |to| {

@@ -1,4 +1,4 @@
-//! A set out of a file: elements with links to others that may come later.
+//! Builds a vector set from RDB data, in which links may refer to later elements.
 
 use std::collections::HashMap;
 
@@ -10,30 +10,30 @@ use super::vectors::Vectors;
 use super::{Element, Shape, VectorSet};
 use crate::{Member, Rng};
 
-/// Most links of a node on a level, as in Redis.
+/// Maximum links per node and level, as in Redis.
 const LINKS_MAX: usize = 1 << 14;
 
-/// Elements that have come so far. Each method is false, and the set with it, where something cannot be so.
+/// A partially loaded set. A method that returns `false` has found corruption, and the set must be discarded.
 pub(crate) struct Loading {
     set: VectorSet,
-    /// Files name elements by numbers of their own. Here each has one from the time when it is heard of, ...
+    /// Maps the file's element IDs to temporary IDs, assigned on first mention.
     heard: HashMap<u64, u32, RandomState>,
-    /// ... and by that its place among those that have come.
+    /// Maps each temporary ID to the element's index, once it is loaded.
     places: Vec<Option<u32>>,
-    /// The links of the element that comes, from level 0 on.
+    /// The links of the element being loaded, from level 0 up.
     levels: Vec<Vec<u32>>,
     last_id: u64,
 }
 
-/// An element of a file.
+/// An element as read from an RDB file.
 #[derive(Debug, Default)]
 pub(crate) struct LoadedElement {
-    /// By which others name it.
+    /// The ID by which links refer to it.
     pub(crate) id: u64,
     pub(crate) name: Vec<u8>,
-    /// Empty = none.
+    /// Empty if there are no attributes.
     pub(crate) attributes: Vec<u8>,
-    /// As [`VectorSet::raw`] tells it.
+    /// The stored bytes, as from [`VectorSet::raw`].
     pub(crate) vector: Vec<u8>,
     pub(crate) length: f32,
     pub(crate) range: f32,
@@ -59,13 +59,13 @@ impl Loading {
         Some(number)
     }
 
-    /// The element that comes is on another level.
+    /// Starts the next level of the current element.
     pub(crate) fn level(&mut self) -> bool {
         self.levels.push(Vec::new());
         self.levels.len() <= LEVEL_MAX + 1
     }
 
-    /// It has a link on the last level.
+    /// Adds a link on the current level.
     pub(crate) fn link(&mut self, id: u64) -> bool {
         let number = self.number_of(id);
         match (number, self.levels.last_mut()) {
@@ -77,7 +77,7 @@ impl Loading {
         }
     }
 
-    /// It is there whole.
+    /// Completes the current element.
     pub(crate) fn add(&mut self, arrival: &LoadedElement) -> bool {
         let Some(number) = self.number_of(arrival.id) else {
             return false;
@@ -105,7 +105,7 @@ impl Loading {
         true
     }
 
-    /// The set, if all links lead both ways to elements that are there, and all names differ.
+    /// Returns the set, or `None` if a link is dangling or one-way, or a name is duplicated.
     pub(crate) fn finish(mut self, rng: &mut Rng) -> Option<VectorSet> {
         let parts = &mut *self.set.0;
         parts.added = self.last_id;
@@ -129,7 +129,7 @@ impl Loading {
 }
 
 impl Vectors {
-    /// Another vector as a file holds it; false if it has another size.
+    /// Appends a vector in its stored form. Returns `false` if its size is wrong.
     fn push_raw(&mut self, bytes: &[u8], range: f32) -> bool {
         match self {
             Vectors::Floats(rows) => {
@@ -169,9 +169,9 @@ impl Graph {
         self.nodes.push([node]);
     }
 
-    /// Has the links name places instead of numbers. False if one leads nowhere, or not back.
+    /// Replaces temporary IDs in links with element indexes. Returns `false` for a dangling, duplicate or one-way link.
     fn settle(&mut self, places: &[Option<u32>], rng: &mut Rng) -> bool {
-        // Each link adds a number that follows from its ends, and the way back takes it off again: nothing is left.
+        // Each link adds a hash of its endpoints and its reverse subtracts it, so symmetric links sum to zero.
         let (seed, mut balance) = (rng.bits(), 0_u64);
         for number in 0..self.nodes.len() {
             for level in 0..=self.node(number).level() {

@@ -1,22 +1,22 @@
-//! Fewer dimensions than were given (`REDUCE`): each component that is kept is a sum of all that came, with signs.
+//! Dimensionality reduction (`REDUCE`): each output component is a signed sum of all inputs.
 //!
-//! The signs are those of a Hadamard matrix, as in Redis, which stores them in its files although they follow from the place.
-//! So does this module where a file is written; in memory no matrix is kept, unless a file has brought another one.
+//! As in Redis, the signs come from a Hadamard matrix, and RDB files store that matrix even though it can be computed.
+//! It is kept in memory only if a file supplied a different one.
 
-/// Entries of a matrix, at most: files must hold it.
+/// Maximum number of matrix entries, since RDB files store them all.
 pub const MATRIX_MAX: usize = 1 << 24;
 
-/// From so many dimensions to fewer.
+/// A linear map from `input` to `output` dimensions.
 #[derive(Debug, Clone)]
 pub(crate) struct Projection {
     input: usize,
     output: usize,
-    /// The rows of the matrix, if it is no Hadamard matrix.
+    /// A custom matrix in row-major order; `None` for the Hadamard matrix.
     matrix: Option<Vec<f32>>,
 }
 
 impl Projection {
-    /// `output` is not above `input`, and both together make no more than [`MATRIX_MAX`].
+    /// Creates a Hadamard projection. Requires `output <= input` and a product of at most [`MATRIX_MAX`].
     pub(crate) fn new(input: usize, output: usize) -> Self {
         Projection {
             input,
@@ -25,7 +25,7 @@ impl Projection {
         }
     }
 
-    /// With a matrix out of a file; none if it has another size.
+    /// Creates a projection from a stored matrix. Returns `None` if its size is wrong.
     pub(crate) fn with_matrix(input: usize, output: usize, matrix: &[u8]) -> Option<Self> {
         let (entries, rest) = matrix.as_chunks::<4>();
         if entries.len() != input * output || !rest.is_empty() {
@@ -46,12 +46,12 @@ impl Projection {
         self.input
     }
 
-    /// Entries of the matrix.
+    /// Returns the number of matrix entries.
     pub(crate) fn entries(&self) -> usize {
         self.input * self.output
     }
 
-    /// One of them, row by row.
+    /// Returns a matrix entry by row-major index.
     pub(crate) fn entry(&self, place: usize) -> f32 {
         match &self.matrix {
             Some(matrix) => matrix[place],
@@ -71,7 +71,7 @@ impl Projection {
         (1.0 / (self.input as f64).sqrt()) as f32
     }
 
-    /// The vector in fewer dimensions.
+    /// Projects a vector.
     pub(crate) fn apply(&self, vector: &[f32]) -> Vec<f32> {
         if let Some(matrix) = &self.matrix {
             let rows = matrix.chunks(self.input);

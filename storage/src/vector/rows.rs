@@ -1,21 +1,21 @@
-//! Rows of equal width in chunks: no growth moves more than one chunk, and nothing but the first is larger than what it holds.
+//! Chunked storage for fixed-width rows. Growth copies at most one chunk.
 
-/// Bytes of a chunk, or one row if that is longer.
+/// Chunk size in bytes, unless a single row is larger.
 const CHUNK: usize = 256 << 10;
 
-/// See the module. Rows are numbered without gaps.
+/// A growable array of fixed-width rows with dense indexes.
 #[derive(Debug, Clone)]
 pub(super) struct Rows<T> {
     chunks: Vec<Vec<T>>,
-    /// Items of a row; not none.
+    /// Items per row; never 0.
     width: usize,
-    /// A chunk has two to this many rows.
+    /// Log2 of the rows per chunk.
     shift: u32,
     len: u32,
 }
 
 impl<T> Rows<T> {
-    /// Without rows yet; `width` is not 0.
+    /// Creates empty storage; `width` must not be 0.
     pub(super) fn new(width: usize) -> Self {
         let rows = CHUNK / (width * size_of::<T>());
         Rows {
@@ -26,7 +26,6 @@ impl<T> Rows<T> {
         }
     }
 
-    /// Items of a row.
     pub(super) fn width(&self) -> usize {
         self.width
     }
@@ -35,7 +34,7 @@ impl<T> Rows<T> {
         self.len
     }
 
-    /// The chunk of a row, and where the row begins there.
+    /// Returns a row's chunk and its offset within the chunk.
     #[inline(always)]
     fn place(&self, row: u32) -> (usize, usize) {
         let below = (1 << self.shift) - 1;
@@ -45,7 +44,7 @@ impl<T> Rows<T> {
         )
     }
 
-    /// A row that is there.
+    /// Returns a row, which must exist.
     #[inline(always)]
     pub(super) fn get(&self, row: u32) -> &[T] {
         let (chunk, start) = self.place(row);
@@ -58,7 +57,7 @@ impl<T> Rows<T> {
         &mut self.chunks[chunk][start..start + self.width]
     }
 
-    /// Another row, of as many items as the others.
+    /// Appends a row of exactly `width` items.
     pub(super) fn push(&mut self, items: impl IntoIterator<Item = T>) {
         let (chunk, start) = self.place(self.len);
         if chunk == self.chunks.len() {
@@ -74,7 +73,7 @@ impl<T> Rows<T> {
         self.len += 1;
     }
 
-    /// Takes a row out. The last one gets its number.
+    /// Removes a row and moves the last one to its index.
     pub(super) fn swap_remove(&mut self, row: u32) -> Vec<T> {
         self.len -= 1;
         let (chunk, start) = self.place(self.len);
@@ -88,7 +87,7 @@ impl<T> Rows<T> {
         last
     }
 
-    /// Bytes on the heap, without what the items hold there.
+    /// Returns heap usage in bytes, excluding memory owned by the items.
     pub(super) fn memory(&self) -> usize {
         let items: usize = self.chunks.iter().map(Vec::capacity).sum();
         items * size_of::<T>() + self.chunks.capacity() * size_of::<Vec<T>>()

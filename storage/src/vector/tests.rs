@@ -10,7 +10,7 @@ fn shape(dimensions: usize, quantization: Quantization) -> Shape {
     }
 }
 
-/// A vector near one of ten directions, as embeddings of texts are near those of their subjects.
+/// Returns a vector from one of ten clusters, resembling text embeddings.
 fn vector(dimensions: usize, rng: &mut Rng) -> Vec<f32> {
     let mut subject = Rng::new(rng.below(10) as u64);
     let one = |rng: &mut Rng| rng.below(2001) as f32 / 1000.0 - 1.0;
@@ -24,7 +24,7 @@ fn nearest(set: &VectorSet, wanted: &[f32], most: usize, effort: Option<usize>) 
     set.found(search).map(|found| found.name.to_vec()).collect()
 }
 
-/// How many of the ten nearest are found through the graph, of 1.
+/// Measures recall@10 of graph search against a linear scan.
 fn recall(set: &VectorSet, rng: &mut Rng) -> f64 {
     const QUERIES: usize = 20;
     let found = (0..QUERIES).map(|_| {
@@ -36,7 +36,7 @@ fn recall(set: &VectorSet, rng: &mut Rng) -> f64 {
     found.sum::<usize>() as f64 / (QUERIES * 10) as f64
 }
 
-/// Every link leads both ways, and every element can be reached.
+/// Asserts that all links are bidirectional and all elements reachable.
 fn check(set: &VectorSet) {
     let graph = &set.0.graph;
     let mut reached = vec![graph.entry];

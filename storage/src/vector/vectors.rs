@@ -1,4 +1,4 @@
-//! Vectors as a set keeps them: of length one, quantised or not.
+//! Storage for normalized, optionally quantised vectors.
 
 use super::kernels;
 use super::rows::Rows;
@@ -7,21 +7,21 @@ use super::{Quantization, Shape};
 
 /// The largest number that a component is quantised to.
 const BYTE_MAX: f32 = 127.0;
-/// Bits of a word of bits.
+/// Bits per word of a binary vector.
 const WORD: usize = 64;
 
-/// All vectors of a set, by number.
+/// All vectors of a set, by element index.
 #[derive(Debug, Clone)]
 pub(super) enum Vectors {
-    /// As they are.
+    /// Unquantised.
     Floats(Rows<f32>),
-    /// Each component between -127 and 127, and what 127 stands for in each vector.
+    /// Components in `-127..=127`, and each vector's range: the value that 127 represents.
     Bytes(Rows<i8>, Rows<f32>),
-    /// The signs; how many there are of a vector.
+    /// Sign bits, and the dimension.
     Bits(Rows<u64>, usize),
 }
 
-/// One vector of length one, lent.
+/// A borrowed unit vector.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Direction<'a> {
     Floats(&'a [f32]),
@@ -47,7 +47,7 @@ impl Vectors {
         }
     }
 
-    /// Bytes of each.
+    /// Returns the size of one vector in bytes.
     pub(super) fn width(&self) -> usize {
         match self {
             Vectors::Floats(rows) => rows.width() * size_of::<f32>(),
@@ -66,7 +66,7 @@ impl Vectors {
         }
     }
 
-    /// Another vector, of any length; returns that, or 1 if it has none.
+    /// Normalizes and appends a vector. Returns its norm, or 1 for the zero vector.
     pub(super) fn push(&mut self, vector: &[f32]) -> f32 {
         let length = length_of(vector);
         let unit = vector.iter().map(|component| component / length);
@@ -97,7 +97,7 @@ impl Vectors {
         length
     }
 
-    /// The last vector takes the number of this one.
+    /// Removes a vector and moves the last one to its index.
     pub(super) fn swap_remove(&mut self, number: u32) {
         match self {
             Vectors::Floats(rows) => drop(rows.swap_remove(number)),
@@ -109,7 +109,7 @@ impl Vectors {
         }
     }
 
-    /// Appends how far each of these vectors is from another one, from 0 (the same direction) to 2 (the opposite one).
+    /// Appends the distance from `from` to each listed vector, from 0 (same direction) to 2 (opposite).
     pub(super) fn distances(
         &self,
         from: Direction<'_>,
@@ -138,7 +138,7 @@ impl Vectors {
         }
     }
 
-    /// The components, given the length that the vector had: nearly what came in.
+    /// Reconstructs the approximate original vector from its norm.
     pub(super) fn components(&self, number: u32, length: f32) -> Vec<f32> {
         match self {
             Vectors::Floats(rows) => rows.get(number).iter().map(|unit| unit * length).collect(),
@@ -155,7 +155,7 @@ impl Vectors {
         }
     }
 
-    /// The bytes of a vector, as files hold them, and what the largest whole number stands for if it consists of such.
+    /// Returns a vector's RDB bytes and, for int8, its range.
     pub(super) fn raw(&self, number: u32) -> (Vec<u8>, Option<f32>) {
         match self {
             Vectors::Floats(rows) => {
@@ -173,7 +173,7 @@ impl Vectors {
         }
     }
 
-    /// Bytes on the heap.
+    /// Returns heap usage in bytes.
     pub(super) fn memory(&self) -> usize {
         match self {
             Vectors::Floats(rows) => rows.memory(),
@@ -183,7 +183,7 @@ impl Vectors {
     }
 }
 
-/// Appends the distance that follows from each sum.
+/// Converts each kernel result to a distance and appends it.
 fn note(
     numbers: &[u32],
     sums: &[f32],
@@ -194,12 +194,12 @@ fn note(
     found.extend(all.map(|(number, sum)| Neighbour::new(distance(*sum, *number), *number)));
 }
 
-/// A vector with a component that is infinite or no number is unlike all others, as one of length 0 is.
+/// Treats vectors with infinite or NaN components as orthogonal to every vector, like the zero vector.
 fn unless_unrelated(distance: f32) -> f32 {
     if distance.is_nan() { 1.0 } else { distance }
 }
 
-/// The length of a vector, added up in the order of Redis; 1 if it has none.
+/// Returns the L2 norm, summed in Redis's order, or 1 for the zero vector.
 fn length_of(vector: &[f32]) -> f32 {
     let (blocks, rest) = vector.as_chunks::<4>();
     let sum = blocks.iter().fold(0.0, |sum, [a, b, c, d]| {

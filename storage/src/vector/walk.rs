@@ -1,4 +1,4 @@
-//! Searches on their way: what was seen, what is still to be looked at, and the best so far.
+//! Resumable nearest neighbour searches: HNSW traversal and linear scan.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -6,7 +6,7 @@ use std::collections::BinaryHeap;
 use super::graph::Graph;
 use super::vectors::{Direction, Vectors};
 
-/// Vectors that are compared at once.
+/// Vectors compared per batch.
 const TOGETHER: usize = 64;
 
 /// A vector and its distance, ordered by the distance.
@@ -17,7 +17,7 @@ impl Neighbour {
     const SIGN: u32 = 1 << 31;
 
     pub(super) fn new(distance: f32, number: u32) -> Self {
-        // The bits of floats are ordered as the floats are, but for the sign.
+        // Map the float to an integer with the same ordering.
         let bits = distance.to_bits();
         let ordered = match bits & Neighbour::SIGN {
             0 => bits | Neighbour::SIGN,
@@ -39,7 +39,7 @@ impl Neighbour {
     }
 }
 
-/// Numbers that were seen.
+/// A bitmap of visited nodes.
 #[derive(Debug)]
 struct Seen(Vec<u64>);
 
@@ -48,11 +48,11 @@ impl Seen {
         Seen(vec![0; count as usize / 64 + 1])
     }
 
-    /// Whether it is seen for the first time.
+    /// Marks a node as visited. Returns whether it is the first visit.
     fn note(&mut self, number: u32) -> bool {
         let (word, bit) = (number as usize / 64, 1 << (number % 64));
         if word >= self.0.len() {
-            // It has come while the search rested.
+            // The node was added while the search was paused.
             self.0.resize(word + 1, 0);
         }
         let is_new = self.0[word] & bit == 0;
@@ -61,28 +61,27 @@ impl Seen {
     }
 }
 
-/// A search for the nearest vectors that can rest: what is changed meanwhile may be missed, or be found though it has gone.
+/// A resumable graph search. Elements added during a pause may be missed, and removed ones may be returned.
 #[derive(Debug)]
 pub(super) struct Walk {
     seen: Seen,
-    /// What was seen last.
+    /// Newly scored nodes that have yet to be filtered.
     found: Vec<Neighbour>,
-    /// Whose links were not followed yet.
+    /// Candidates that have yet to be expanded.
     open: BinaryHeap<Reverse<Neighbour>>,
-    /// The nearest that were accepted.
+    /// The nearest accepted nodes so far.
     best: BinaryHeap<Neighbour>,
-    /// How many are wanted.
+    /// Number of results wanted.
     most: usize,
-    /// Nodes whose links may still be followed.
+    /// Remaining number of nodes that may be expanded.
     effort: usize,
 }
 
-/// What may be found: says of a vector whether it is accepted, and how many bytes that took to look at.
+/// A filter that returns whether it accepts an element and how many bytes it examined.
 pub(super) trait SearchFilter: FnMut(u32) -> (bool, usize) {}
 
 impl<F: FnMut(u32) -> (bool, usize)> SearchFilter for F {}
 
-/// Accepts all.
 pub(super) fn anyone(_: u32) -> (bool, usize) {
     (true, 0)
 }
@@ -101,7 +100,7 @@ impl Walk {
         }
     }
 
-    /// Whether something at this distance is of no use.
+    /// Returns whether `candidate` is too far to improve a full result set.
     fn is_far(&self, near: Neighbour) -> bool {
         self.best.len() >= self.most && self.best.peek().is_some_and(|farthest| near > *farthest)
     }
@@ -125,7 +124,7 @@ impl Walk {
         }
     }
 
-    /// Goes on with a search; true at its end. `work` = bytes that may still be looked at.
+    /// Advances the search by up to `budget` bytes. Returns `true` when done.
     pub(super) fn go_on(
         &mut self,
         graph: &Graph,
@@ -159,17 +158,17 @@ impl Walk {
         }
     }
 
-    /// The nearest first.
+    /// Returns the results, nearest first.
     pub(super) fn end(self) -> Vec<Neighbour> {
         self.best.into_sorted_vec()
     }
 }
 
-/// As a [`Walk`], but through all vectors, from the last one back: who gets another number meanwhile gets a lower one, and is not
+/// A resumable exact search. It scans backwards because a removal only moves an element to a lower index, so none is
 /// missed.
 #[derive(Debug)]
 pub(super) struct LinearScan {
-    /// Numbers below this were not seen yet.
+    /// Indexes below this have yet to be scanned.
     next: u32,
     best: BinaryHeap<Neighbour>,
     most: usize,
@@ -184,7 +183,7 @@ impl LinearScan {
         }
     }
 
-    /// True at its end. `work` = bytes that may still be looked at.
+    /// Advances the scan by up to `budget` bytes. Returns `true` when done.
     pub(super) fn go_on(
         &mut self,
         vectors: &Vectors,
@@ -217,7 +216,7 @@ impl LinearScan {
         self.next == 0
     }
 
-    /// The nearest first.
+    /// Returns the results, nearest first.
     pub(super) fn end(self) -> Vec<Neighbour> {
         self.best.into_sorted_vec()
     }

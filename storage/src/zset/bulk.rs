@@ -1,4 +1,4 @@
-//! Sorted sets made from many members at once, as RDB files bring them.
+//! Bulk construction of sorted sets, for RDB loading.
 
 use std::cmp::Ordering;
 
@@ -9,7 +9,8 @@ use crate::table::Table;
 use crate::tree::Tree;
 use crate::{Rng, StrRef, Thresholds};
 
-/// Members that come in any order: put in order once, when all are there. Files hold them in order or in reverse.
+/// Collects members in any order and sorts them once. RDB files store them ascending or descending, which needs no
+/// sort.
 #[derive(Debug)]
 pub struct Gathered {
     scores: Table<Pair>,
@@ -17,7 +18,6 @@ pub struct Gathered {
 }
 
 impl Gathered {
-    /// No members yet.
     pub fn new(rng: &mut Rng) -> Self {
         Gathered {
             scores: Table::new(rng.bits()),
@@ -25,7 +25,7 @@ impl Gathered {
         }
     }
 
-    /// Adds a member; false if it was there, which leaves everything as it was. `score` is not NaN.
+    /// Adds a member. Returns `false` and changes nothing for a duplicate. `score` must not be NaN.
     pub fn add(&mut self, member: &[u8], score: f64) -> bool {
         debug_assert!(!score.is_nan());
         let hash = self.scores.hash(member);
@@ -40,7 +40,7 @@ impl Gathered {
         true
     }
 
-    /// The sorted set, in the encoding that the limits want.
+    /// Builds the sorted set in the encoding that `limits` selects.
     pub fn finish(mut self, limits: &Thresholds) -> Zset {
         if self.items.first().map(|item| item.score) > self.items.last().map(|item| item.score) {
             self.items.reverse();
@@ -60,8 +60,8 @@ impl Gathered {
 }
 
 impl Zset {
-    /// A sorted set from a listpack of members and scores, as an RDB file holds one: none if a member occurs twice, a score
-    /// is no number, or there is nothing.
+    /// Builds a sorted set from an RDB listpack. Returns `None` if it is empty, or has a duplicate member or an invalid
+    /// score.
     pub fn from_listpack(pack: Listpack, limits: &Thresholds, rng: &mut Rng) -> Option<Self> {
         let len = pack.len();
         if len == 0 || len % 2 == 1 || !pack.all_differ(2) {
@@ -86,7 +86,7 @@ impl Zset {
         Some(zset)
     }
 
-    /// The same members in order.
+    /// Returns a copy with the members sorted.
     fn sorted(&self, limits: &Thresholds, rng: &mut Rng) -> Self {
         let (mut gathered, mut digits) = (Gathered::new(rng), itoa::Buffer::new());
         for (member, score) in self.iter() {
@@ -115,7 +115,7 @@ mod tests {
             .collect()
     }
 
-    /// Members whose order is neither that of their scores nor that of their names.
+    /// Generates members that are sorted by neither score nor name.
     fn members(count: usize) -> Vec<(Vec<u8>, f64)> {
         (0..count)
             .map(|n| (n.to_string().into_bytes(), ((n * 7) % 10) as f64 / 2.0))

@@ -1,4 +1,4 @@
-//! Members found by their scores alone.
+//! Filters members by score without reading their names.
 
 use std::iter;
 use std::ops::Range;
@@ -7,8 +7,8 @@ use super::{Walk, Zset};
 use crate::StrRef;
 
 impl Zset {
-    /// The members with scores from `scores.start` on and below `scores.end`, in order, with what `choose` makes of their scores;
-    /// those of which it makes nothing are left out, and their names are not read: each lies somewhere else in memory.
+    /// Iterates in order over the members whose score is in `scores` and is mapped to a value by the callback. The
+    /// names of other members are never read, which saves a cache miss each.
     pub fn choose<T>(
         &self,
         scores: Range<f64>,

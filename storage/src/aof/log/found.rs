@@ -1,4 +1,4 @@
-//! What a directory without a manifest begins with: the file of a server before Redis 7, or a snapshot.
+//! Initializes a directory that has no manifest from a pre-Redis 7 AOF or an RDB snapshot.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,8 @@ use crate::disk::{Disk, DiskFile};
 const COPIED: usize = 1 << 20;
 
 impl<D: Disk> Place<D> {
-    /// Whether [`Log::begin_with`] was cut short: the manifest names a copy that has not got its name, and nothing else.
+    /// Returns whether [`Log::import_snapshot`] has yet to finish: the manifest lists only a base, which does not
+    /// exist.
     pub(super) fn lacks_its_base(&self, manifest: &Manifest) -> bool {
         let base = manifest.base.as_ref();
         let is_copy = base.filter(|base| base.file == self.base(base.seq, BaseForm::Rdb));
@@ -40,8 +41,8 @@ impl<D: Disk> Place<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// A file `name` in the working directory, as servers before Redis 7 have written it, becomes the base of `dir`; false if
-    /// there is none, or `dir` has its own files.
+    /// Moves the pre-Redis 7 AOF `name` from the working directory into `dir` as its base. Returns `false` if there is
+    /// no such file or `dir` already holds an AOF.
     pub fn upgrade(disk: &D, dir: &Path, name: &str) -> Result<bool, LogError> {
         let place = Place {
             disk: disk.clone(),
@@ -63,7 +64,7 @@ impl<D: Disk> Log<D> {
             base: Some(base),
             ..Manifest::default()
         };
-        // The manifest comes first: where nothing but the renaming is left to do, it is done the next time.
+        // Write the manifest first, so that after a crash the next startup can complete the rename.
         match disk.exists(&place.manifest_path()) {
             true if place.read_manifest()? != manifest => return Ok(false),
             true => {}
@@ -80,8 +81,8 @@ impl<D: Disk> Log<D> {
         Ok(true)
     }
 
-    /// The manifest of `dir`, which has none, if a snapshot is to be its base. Nothing is written: whoever has read the snapshot
-    /// calls [`Log::begin_with`].
+    /// Returns an initial manifest for `dir` with a snapshot as its base. Writes nothing; call [`Log::import_snapshot`]
+    /// after loading the snapshot.
     pub fn plan(disk: &D, dir: &Path, name: &str) -> Manifest {
         let place = Place {
             disk: disk.clone(),
@@ -102,8 +103,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// A copy of `snapshot`, which stays as it is, becomes the base that `manifest` names, unless that is there: then it was
-    /// not planned, but found.
+    /// Copies `snapshot` to the base listed in `manifest`. Does nothing if the base already exists.
     pub fn begin_with(
         disk: &D,
         dir: &Path,
@@ -128,11 +128,11 @@ impl<D: Disk> Log<D> {
             (temporary_base(dir, name), place.path(&base.file));
         let copied = place.copy(snapshot, &temporary);
         if copied.is_err() {
-            // Where there was no room for it, what there is of it would only be in the way.
+            // Remove the partial copy; the disk may be full.
             let _ = disk.remove(&temporary);
         }
         copied?;
-        // As above: with the manifest there, a base without its name is known for what it is.
+        // Write the manifest first, so that an interrupted import can be detected.
         place.write_manifest(manifest)?;
         let open = place.open_dir()?;
         let renamed = disk.rename(&temporary, &path);
@@ -171,7 +171,7 @@ mod tests {
         text
     }
 
-    /// What a node does that finds no append-only file, but a snapshot.
+    /// Mimics the startup of a node that has a snapshot but no AOF.
     fn start(disk: &CrashDisk) -> Result<Log<CrashDisk>, LogError> {
         let dir = Path::new(DIR);
         let found = Log::find(disk, dir, NAME)?;
@@ -184,7 +184,7 @@ mod tests {
     fn a_snapshot_becomes_the_base_whenever_the_power_fails() {
         for seed in 0..200 {
             let (disk, mut rng) = (disk_with_a_snapshot(), Rng::new(seed));
-            // It ends somewhere in the middle.
+            // Interrupt the import at a random point.
             disk.set_room(Some(rng.below(400) as u64));
             let begun = start(&disk);
             let disk = disk.after_power_loss(&mut rng);

@@ -1,4 +1,4 @@
-//! Whose stream the files are, and another data set in place of all of them.
+//! AOF operations for replication: recording replication IDs, truncating, and replacing the dataset.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use super::{BaseForm, Beginning, Log, LogError};
 use crate::disk::Disk;
 
 impl<D: Disk> Log<D> {
-    /// Says whose stream the increments are, if that is not what the manifest says already.
+    /// Records the replication ID history in the manifest, if it has changed.
     pub fn set_terms(&mut self, terms: Vec<Term>) -> Result<(), LogError> {
         if self.manifest.terms == terms {
             return Ok(());
@@ -22,7 +22,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// The increment in which the stream can be cut at `offset`; `None` if the base is newer.
+    /// Returns the increment that contains `offset`, or `None` if the base is newer.
     pub fn increment_at(&self, offset: u64) -> Option<&Segment> {
         let mut increments = self.manifest.increments.iter();
         increments.rfind(|it| it.start_offset.is_some_and(|start| start <= offset))
@@ -57,9 +57,11 @@ impl<D: Disk> Log<D> {
         self.sync()
     }
 
-    /// Another data set takes the place of all files: the snapshot at `base`, which is synced and lies on the same disk,
-    /// and what follows it from there on in the stream of `terms`. The files are history. After an error that is not final everything
-    /// is as it was, and it may be tried again.
+    /// Replaces the AOF with the snapshot at `base` and an empty increment at `start` in the stream identified by
+    /// `terms`. The old files become history.
+    ///
+    /// `base` must be fsynced and on the same file system. A non-fatal error changes nothing, so the call can be
+    /// retried.
     pub fn replace(
         &mut self,
         base: &Path,
@@ -80,7 +82,7 @@ impl<D: Disk> Log<D> {
         let length = increment.preamble;
         let renamed = self.place.disk.rename(base, &path);
         renamed.map_err(|error| LogError::Io("rename", base.to_owned(), error))?;
-        // The names must be durable before a manifest relies on them.
+        // The directory entries must be durable before the manifest refers to them.
         self.place.sync_names(&dir)?;
         let old = self.manifest.base.iter().chain(&self.manifest.increments);
         let old = old.chain(&self.manifest.history).cloned();
@@ -100,7 +102,7 @@ impl<D: Disk> Log<D> {
             Ok(earlier)
         });
         if written.as_ref().is_err_and(|error| !error.is_final()) {
-            // The caller may try again, when there is room.
+            // Undo the rename so that the caller can retry.
             let back = self.place.disk.rename(&path, base);
             back.map_err(|error| LogError::Io("rename", path, error))?;
         }
@@ -134,7 +136,7 @@ mod tests {
         log.sync().expect("synced");
     }
 
-    /// All bytes in the order in which a node reads them.
+    /// Concatenates all files in load order.
     fn read(disk: &CrashDisk) -> String {
         let manifest = Log::find(disk, Path::new(DIR), NAME).expect("a sound directory");
         let manifest = manifest.expect("a manifest");

@@ -1,4 +1,4 @@
-//! A snapshot in place of what has grown.
+//! AOF rewrite: replaces the accumulated files with a snapshot.
 
 use std::io;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use super::{BaseForm, Beginning, Log, LogError, Rewrite};
 use crate::disk::Disk;
 
 impl<D: Disk> Log<D> {
-    /// From now on writes go to a new increment, which begins there; the caller takes a snapshot of this very moment.
+    /// Switches to a new increment at `start`. The caller must take a snapshot at exactly that position.
     pub fn begin_rewrite(
         &mut self,
         beginning: Beginning,
@@ -18,7 +18,7 @@ impl<D: Disk> Log<D> {
         Ok(self.rewrite(first_increment, form))
     }
 
-    /// From now on writes go to a new increment: the files before it stay as they are. Returns its sequence number.
+    /// Switches to a new increment, keeping the earlier files. Returns its sequence number.
     pub fn begin_increment(&mut self, beginning: Beginning) -> Result<u64, LogError> {
         self.sync()?;
         let (segment, file) = self.place.create_increment(&self.manifest, beginning)?;
@@ -32,7 +32,7 @@ impl<D: Disk> Log<D> {
         Ok(seq)
     }
 
-    /// The snapshot of `rewrite` is written and synced: it takes the place of everything before it, which is history.
+    /// Installs the fsynced snapshot of `rewrite` as the base and marks the files it supersedes as history.
     pub fn finish_rewrite(&mut self, rewrite: &Rewrite) -> Result<(), LogError> {
         let seq = self.place.next_base(&self.manifest, rewrite.form);
         let base = Segment {
@@ -45,7 +45,7 @@ impl<D: Disk> Log<D> {
         let path = self.place.path(&base.file);
         let done = self.put_in_place(rewrite, base);
         if done.as_ref().is_err_and(|error| !error.is_final()) {
-            // No manifest names it, and one of the two is not there: it would only take room.
+            // No manifest lists the snapshot, so delete it. It exists under only one of the two names.
             let _ = self.place.disk.remove(&rewrite.temporary);
             let _ = self.place.disk.remove(&path);
         }
@@ -57,7 +57,7 @@ impl<D: Disk> Log<D> {
         let dir = self.place.open_dir()?;
         let renamed = self.place.disk.rename(temporary, &path);
         renamed.map_err(|error| LogError::Io("rename", temporary.clone(), error))?;
-        // The name must be durable before a manifest relies on it.
+        // The rename must be durable before the manifest refers to the file.
         self.place.sync_names(&dir)?;
         let mut manifest = self.manifest.clone();
         let old_base = manifest.base.replace(base);
@@ -80,7 +80,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Removes the files that do not count any more. After an error that is not final they stay until the next call.
+    /// Deletes history files. After a non-fatal error, the next call retries.
     pub fn remove_history(&mut self) -> Result<(), LogError> {
         if self.manifest.history.is_empty() {
             return Ok(());

@@ -6,7 +6,7 @@ use crate::disk::CrashDisk;
 const DIR: &str = "/data/appendonlydir";
 const NAME: &str = "appendonly.aof";
 
-/// A data set is a list of numbers: a base holds them as lines, an increment as requests.
+/// Models the dataset as a list of numbers, stored as lines in the base and as requests in increments.
 struct Model {
     log: Log<CrashDisk>,
     numbers: Vec<u64>,
@@ -18,7 +18,7 @@ fn request(number: u64) -> Vec<u8> {
     format!("*1\r\n${}\r\n{text}\r\n", text.len()).into_bytes()
 }
 
-/// What a node finds that starts on `disk`.
+/// Loads the AOF from `disk` as a node does at startup.
 fn recover(disk: &CrashDisk) -> (Vec<u64>, Log<CrashDisk>) {
     let manifest = Log::find(disk, Path::new(DIR), NAME).expect("a sound directory");
     let mut numbers = Vec::new();

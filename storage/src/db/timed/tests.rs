@@ -2,7 +2,7 @@ use super::*;
 use crate::tables::tests::LAYOUTS;
 use crate::{Access, Databases, Layout, Rng, Thresholds, Ttl};
 
-/// What the database should know, from a look at every key.
+/// Verifies the index against a full scan of the keys.
 fn check(db: &Db) {
     let (mut count, mut first) = (0, None::<i64>);
     for entry in db.tables.records() {
@@ -101,7 +101,7 @@ fn every_hash_is_known(layout: Layout) {
                 _ if rng.below(20) == 0 => drop(db.take_all()),
                 _ => dbs.swap(0, 1),
             }
-            // To look at all slots takes long.
+            // Checking all slots is slow.
             if matches!(layout, Layout::Whole) || rng.below(100) == 0 {
                 dbs.iter().for_each(check);
             }
@@ -185,13 +185,12 @@ fn fields_whose_time_is_up_are_told_of_once_and_the_last_take_the_key_along() {
     assert!(!dbs[0].contains(b"h") && dbs[0].contains(b"lasting"));
 }
 
-/// A snapshot shows a hash as it was when it began, with the fields whose time came meanwhile.
 #[test]
 fn a_snapshot_holds_the_fields_that_expire_while_it_is_taken() {
     use crate::rdb::{Compression, Entries, UsageKept};
     let mut dbs = Databases::new(1, Layout::Whole, 1);
     dbs.set_now(10, Access::default());
-    // So long that it is saved in parts.
+    // Large enough to be saved incrementally.
     let many = timed_hash(std::iter::repeat_n(20, 20_000));
     dbs[0].insert(b"many", Value::Hash(many), None);
     dbs[0].insert(b"few", Value::Hash(timed_hash([15].into_iter())), None);

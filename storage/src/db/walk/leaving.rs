@@ -1,4 +1,4 @@
-//! Keys that change or leave the database while a snapshot is taken.
+//! Hooks that preserve keys modified or removed during a snapshot.
 
 use super::super::{Db, Removed};
 use crate::Table;
@@ -18,7 +18,7 @@ impl Db {
         }
     }
 
-    /// A key has left the table; the walk keeps it if it has not saved it and that would take long.
+    /// Drops a removed entry, or hands it to the snapshot if it is unsaved.
     #[inline]
     pub(in crate::db) fn let_go(&mut self, entry: Option<Entry>) {
         let context = self.context();
@@ -29,7 +29,7 @@ impl Db {
         }
     }
 
-    /// The database was emptied; the walk keeps what it has not saved.
+    /// Hands the tables of a flushed database to the snapshot. Returns what can be freed now.
     pub(in crate::db) fn let_all_go(&mut self, tables: Tables<Entry>) -> Removed {
         let walk = self.walk.as_mut().filter(|walk| !walk.is_whole());
         let rest = match walk {
@@ -42,7 +42,7 @@ impl Db {
         }
     }
 
-    /// A slot was emptied; the walk keeps what it has not saved.
+    /// Hands the table of a flushed slot to the snapshot. Returns what can be freed now.
     pub(in crate::db) fn let_slot_go(&mut self, slot: u16, table: Table<Entry>) -> Removed {
         let walk = self.walk.as_mut();
         let rest = match walk.filter(|walk| !walk.is_whole() && !walk.is_discarding) {

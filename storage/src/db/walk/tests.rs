@@ -8,7 +8,7 @@ use crate::stream::Id;
 use crate::tables::tests::LAYOUTS;
 use crate::{Databases, Layout, Rng, Thresholds, ValueRef};
 
-/// What a key holds, as text that does not depend on the order of tables, and when it expires.
+/// Each key's value, as text independent of hash table order, and its expiry.
 type Contents = BTreeMap<Vec<u8>, (String, Option<i64>)>;
 
 fn text(value: ValueRef<'_>) -> String {
@@ -82,7 +82,7 @@ fn contents(db: &Db) -> Contents {
     }
 }
 
-/// What a snapshot holds; a key that it holds twice fails the test.
+/// Decodes a snapshot. Panics on a duplicate key.
 fn saved(bytes: &[u8]) -> Contents {
     let mut writer = Writer::new(Vec::new(), Compression::None, Sum::Crc64);
     writer.pieces(bytes).expect("memory");
@@ -105,7 +105,7 @@ fn form() -> Box<dyn Form> {
     Box::new(Entries::new(Compression::Lzf, UsageKept::No))
 }
 
-/// Commands, and whether they ask before they change a key.
+/// Generates random writes, optionally checking `must_wait` first.
 struct Clients {
     rng: Rng,
     limits: Thresholds,
@@ -115,7 +115,7 @@ struct Clients {
 
 impl Clients {
     fn element(&mut self) -> Vec<u8> {
-        // Now and then one that is long by itself.
+        // Occasionally generate a very large element.
         let len = match self.rng.below(200) {
             0 => 300_000,
             1..=20 => 3_000,
@@ -164,7 +164,7 @@ impl Clients {
         }
     }
 
-    /// Some command.
+    /// Applies one random write.
     fn change(&mut self, db: &mut Db) {
         let key = format!("key:{}", self.rng.below(60)).into_bytes();
         let other = format!("key:{}", self.rng.below(60)).into_bytes();

@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 
-/// Value and time of each field.
+/// The expected value and expiry of each field.
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<i64>)>;
 
 fn all(hash: &Hash) -> Model {
@@ -21,7 +21,7 @@ fn fields(hash: &Hash) -> Vec<Vec<u8>> {
     hash.iter().map(|(field, _)| field.to_vec()).collect()
 }
 
-/// What is said of a hash at this time, and of one of its fields.
+/// Compares the hash, and `field` in particular, with the model at `now_ms`.
 fn compare(hash: &Hash, model: &Model, now_ms: i64, field: &[u8], rng: &mut Rng) {
     let is_over = |time: &Option<i64>| time.is_some_and(|at| at <= now_ms);
     let times = || model.values().map(|(_, time)| time);
@@ -107,7 +107,7 @@ fn a_hash_with_times_behaves_like_a_map_through_all_forms() {
     assert!(encodings.iter().eq(&expected), "{encodings:?}");
 }
 
-/// As Redis 8.10 shows them: HGETALL of a small hash is in this order.
+/// HGETALL of a small hash returns this order in Redis 8.10.
 #[test]
 fn packed_fields_stand_in_the_order_of_their_times() {
     let (limits, mut rng, mut hash) = (Thresholds::default(), Rng::new(1), Hash::default());
@@ -157,7 +157,7 @@ fn packed_bytes_of_others_are_checked_and_put_in_order() {
     );
 }
 
-/// However many fields there are: others wait meanwhile.
+/// An O(n) conversion would stall other clients.
 #[test]
 fn the_first_time_moves_no_pair_of_a_table() {
     let (limits, mut rng, mut hash) = (Thresholds::default(), Rng::new(1), Hash::default());

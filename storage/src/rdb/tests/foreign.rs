@@ -1,11 +1,11 @@
-//! Files as other servers write them: encodings of old, marks that say nothing of keys, and what is refused.
+//! Files written by other servers: legacy encodings, auxiliary opcodes and unsupported data.
 
 use super::super::ziplist::tests::ziplist;
 use super::super::{Compression, Encoder, Item, Reader, Trust, Verify, Versions, crc64, restore};
 use super::{Model, contents, load, model};
 use crate::{Listpack, Rng, Thresholds, Value};
 
-/// A file of this version with these bytes between its first line and its end.
+/// Wraps `body` in a header, an EOF opcode and a checksum.
 fn raw(version: &str, body: &[&[u8]]) -> Vec<u8> {
     let mut bytes = [version.as_bytes(), &body.concat()[..], &[255]].concat();
     let sum = crc64::checksum(&bytes);
@@ -116,14 +116,13 @@ fn headers_and_marks_that_say_nothing_of_keys_are_read() {
     );
 }
 
-/// The same byte, and what it says in either family.
 #[test]
 fn marks_mean_what_the_family_of_the_file_means_by_them() {
     let key = b"\x00\x01k\x01v".as_slice();
     let import = b"\xf3\x03job\x02\x01\x02\x0a\x0b".as_slice();
     let (_, said) = load(&raw("VALKEY080", &[import, key])[..], Verify::Yes).expect("an import");
     assert!(said[0].contains("ranges: [(1, 2), (10, 11)]"), "{said:?}");
-    // One module with a piece of each kind, and one with none.
+    // One module with an item of every kind, and one with none.
     let pieces = b"\x01\x05\x02\x06\x03ffff\x04dddddddd\x05\x01s\x00";
     let metadata = [b"\xf3\x02meta".as_slice(), pieces, b"none\x00"].concat();
     let body = [&metadata, key, b"\xf1\x00\x01l\x01v"];
@@ -135,7 +134,7 @@ fn marks_mean_what_the_family_of_the_file_means_by_them() {
     assert!(refused.to_string().contains("a command between its keys"));
 }
 
-/// As Redis 8.10.2 and Valkey 9.1.2 have dumped them.
+/// The payloads come from Redis 8.10.2 and Valkey 9.1.2.
 #[test]
 fn hashes_of_newer_servers_are_hashes() {
     let expected = [("alpha", "1"), ("b", "two"), ("cc", "xxxxxxxxxx")];
@@ -196,7 +195,7 @@ fn lasting_pack(elements: &[&[u8]]) -> Vec<u8> {
     string(pack.as_bytes())
 }
 
-/// Every form in which values may stand whose fields or members could expire and do not, and of compact hashes.
+/// Covers every TTL-capable encoding with no TTL set, and every compact hash encoding.
 #[test]
 fn collections_without_times_are_plain_ones() {
     let (least, no_time) = ([7; 8], [0xff; 8]);
@@ -275,7 +274,7 @@ fn compact_hashes_that_do_not_fit_together_are_damaged() {
     }
 }
 
-/// Nine letters of six bits each, and a version of ten.
+/// Encodes nine 6-bit characters and a 10-bit version.
 fn module_id(name: &[u8; 9], version: u64) -> [u8; 8] {
     let letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let place = |letter: u8| letters.find(char::from(letter)).expect("a letter") as u64;
@@ -283,7 +282,7 @@ fn module_id(name: &[u8; 9], version: u64) -> [u8; 8] {
     (letters << 10 | version).to_be_bytes()
 }
 
-/// What a later version holds may be what we know.
+/// A later version may contain only known types.
 #[test]
 fn later_versions_are_read_if_that_is_wished() {
     let trust = Trust {

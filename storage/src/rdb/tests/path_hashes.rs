@@ -1,4 +1,4 @@
-//! Path hashes go out and come back.
+//! RDB round-trip tests for path hashes.
 
 use std::ops::Bound::Unbounded;
 
@@ -20,7 +20,7 @@ fn all(hash: &PathHash) -> Paths {
     paths.collect()
 }
 
-/// The empty path, long ones, and one with a table of fields.
+/// Builds a sample with the empty path, long paths, and a path with many fields.
 fn sample() -> PathHash {
     let (limits, mut rng, mut hash) = (Thresholds::default(), Rng::new(1), PathHash::default());
     for n in 0..700_usize {

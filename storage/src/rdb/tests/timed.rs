@@ -1,4 +1,4 @@
-//! Hashes whose fields have times to live.
+//! RDB tests for hashes with field TTLs.
 
 use super::super::{
     Assembly, Compression, Entries, Family, Sum, Usage, UsageKept, Verify, dump, dump_for, restore,
@@ -22,7 +22,7 @@ fn all(hash: &Hash) -> Fields {
     }
 }
 
-/// Every third field has no time.
+/// Builds a hash in which two of every three fields have a TTL.
 fn timed(count: usize, longest: usize) -> Hash {
     let (limits, mut rng, mut hash) = (Thresholds::default(), Rng::new(1), Hash::default());
     for n in 0..count {
@@ -139,7 +139,6 @@ fn files_written_in_parts_hold_every_time() {
     }
 }
 
-/// Whoever made it, nothing in a file lets a field live beyond the end of time, or before its beginning.
 #[test]
 fn times_that_cannot_be_are_refused_or_long_over() {
     let (limits, mut rng) = (Thresholds::default(), Rng::new(1));

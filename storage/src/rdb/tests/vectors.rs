@@ -1,10 +1,10 @@
-//! Vector sets as Redis 8.10 writes them, and as we do.
+//! RDB tests for vector sets, including payloads from Redis 8.10.
 
 use super::*;
 use crate::VectorSet;
 use crate::vector::{Quantization, Shape};
 
-/// Of `a` (1 2 3), `b` (1 -2 4), `c` (0 0 1) and `d` (-1 0 0); `b` of the first has attributes.
+/// Each payload holds `a` (1 2 3), `b` (1 -2 4), `c` (0 0 1) and `d` (-1 0 0). In this one, `b` has attributes.
 const INT8: &[u8] = b"\x07\x81\xbd\xe7-\xa2\xbb\x1e\xb4\x00\x02\x03\x02\x04\x02P\x01\x02\x02\x05\x01d\x05\x00\x05\x03\x81\
         \x00\x00\x02\x09\x02\x04\x02\x80\x01\x00\x00\x00\x02\x03\x02 \x02\x03\x02\x02\x02\x01\x02\x81?\xa1\
         \xf0\xa8\x00\x00\x00\x02\x02\x81?\x80\x00\x00?\x80\x00\x00\x05\x01c\x05\x00\x05\x03\x00\x00\x7f\x02\
@@ -91,7 +91,6 @@ fn sets_of_redis_are_read_to_the_last_bit() {
     assert!((reduced[0] - 3.464_102).abs() < 1e-5 && (reduced[1] - 1.154_700_5).abs() < 1e-5);
 }
 
-/// What we write is read again with the same vectors, attributes and links.
 #[test]
 fn sets_come_back_with_their_graph() {
     let quantizations = [Quantization::None, Quantization::Int8, Quantization::Binary];
@@ -140,7 +139,6 @@ fn sets_come_back_with_their_graph() {
     }
 }
 
-/// Whatever a byte is changed to, the set is refused, or it can be used.
 #[test]
 fn damaged_sets_do_no_harm() {
     let (mut refused, mut used) = (0, 0);

@@ -1,12 +1,12 @@
-//! A node as Redis holds it, in memory and in files: one listpack.
+//! Converts a stream node to and from Redis's listpack representation.
 //!
 //! ```text
 //! | live, deleted, n, name * n, 0 |  entry ...
 //!
-//! entry   flags, ms, seq,               value * n,           length             same names as the first
-//!         flags, ms, seq,  m,  (name, value) * m,            length             others
+//! entry   flags, ms, seq,               value * n,           length             same field names as the first entry
+//!         flags, ms, seq,  m,  (name, value) * m,            length             different field names
 //! ```
-//! `ms` and `seq` are what an ID lies beyond that of the node; `length` says how many elements the entry has before it.
+//! `ms` and `seq` are relative to the node's ID; `length` counts the entry's preceding elements.
 
 use super::{
     DELETED, DELETED_COUNT, LIVE_COUNT, NAMES, Node, REDIS_BYTES, SAME_NAMES, Start, string_count,
@@ -16,11 +16,11 @@ use crate::listpack::{EMPTY_SIZE, Iter, element_size};
 use crate::stream::Id;
 use crate::{Blob, Listpack, StrRef, varint};
 
-/// Most bytes of a block that is made of a listpack: a blob is shorter than 4 GiB.
+/// Maximum size of a converted block, safely below a blob's 4 GiB limit.
 const BLOCK_MAX: usize = 3 << 30;
 
 impl Node {
-    /// None if anything in the listpack cannot be so. Its entries are in order, and one of them lives.
+    /// Converts a listpack. Returns `None` if it is malformed, unsorted or has no live entry.
     pub(in crate::stream) fn from_listpack(id: Id, pack: &Listpack) -> Option<Self> {
         let (mut elements, mut block) = (pack.iter(), vec![0; NAMES]);
         let counts = [count(&mut elements)?, count(&mut elements)?];
@@ -53,7 +53,7 @@ impl Node {
         Some(node)
     }
 
-    /// Byte for byte what Redis would hold.
+    /// Builds the same listpack as Redis would, byte for byte.
     pub(in crate::stream) fn to_listpack(&self) -> Listpack {
         let [live, deleted] = self.counts();
         let head = [live, deleted, self.names().len() as i64].map(StrRef::Int);
@@ -72,7 +72,7 @@ impl Node {
         pack
     }
 
-    /// The size of that, in bytes.
+    /// Returns the size of [`Node::to_listpack`] in bytes without building it.
     pub(in crate::stream) fn listpack_size(&self) -> usize {
         EMPTY_SIZE + size_of_all(self.counts()) + self.block.count(REDIS_BYTES)
     }
@@ -82,12 +82,12 @@ impl Node {
     }
 }
 
-/// Bytes of the numbers around so many names.
+/// Returns the listpack size of the name count and the terminating 0.
 pub(super) fn head_size(names: usize) -> usize {
     size_of_all([names as i64, 0])
 }
 
-/// Bytes of the numbers around the strings of an entry.
+/// Returns the listpack size of an entry's header and trailer.
 #[inline]
 pub(super) fn numbers_size(node: Id, start: Start) -> usize {
     size_of_all(first_numbers(node, start)) + size_of_all([length(start)])
@@ -98,7 +98,7 @@ fn size_of_all(numbers: impl IntoIterator<Item = i64>) -> usize {
     numbers.into_iter().map(StrRef::Int).map(element_size).sum()
 }
 
-/// What stands before the strings of an entry.
+/// Returns the integers that precede an entry's strings.
 #[inline]
 fn first_numbers(node: Id, (flags, id, fields): Start) -> impl Iterator<Item = i64> {
     let ms = id.ms.wrapping_sub(node.ms).cast_signed();
@@ -107,13 +107,13 @@ fn first_numbers(node: Id, (flags, id, fields): Start) -> impl Iterator<Item = i
     [flags.into(), ms, seq].into_iter().chain(fields)
 }
 
-/// What stands behind them.
+/// Returns an entry's trailing element count.
 #[inline]
 fn length((flags, _, fields): Start) -> i64 {
     (3 + usize::from(flags & SAME_NAMES == 0) + string_count(flags, fields)) as i64
 }
 
-/// The reverse of [`first_numbers`], in a node with so many `names`.
+/// The inverse of [`header_values`], for a node with `names` field names.
 fn read_start(flags: StrRef<'_>, rest: &mut Iter<'_>, node: Id, names: usize) -> Option<Start> {
     let StrRef::Int(flags @ 0..=3) = flags else {
         return None;
@@ -129,7 +129,7 @@ fn read_start(flags: StrRef<'_>, rest: &mut Iter<'_>, node: Id, names: usize) ->
     Some((flags as u8, id, fields))
 }
 
-/// Appends so many strings to a block; returns their bytes in the listpack.
+/// Copies `strings` elements to `block` and returns their listpack size.
 fn copy(elements: &mut Iter<'_>, strings: usize, block: &mut Vec<u8>) -> Option<usize> {
     let sizes = (0..strings).map(|_| Some(write_string(block, elements.next()?)));
     sizes.sum()
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
     use crate::Rng;
 
-    /// Integers of every width, those that a block holds as text, and strings of every kind of head.
+    /// Generates integers of every width, including those stored as text, and strings of every header size.
     fn some_string(rng: &mut Rng) -> Vec<u8> {
         match rng.below(3) {
             0 => (rng.bits().cast_signed() >> rng.below(64))

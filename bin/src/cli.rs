@@ -187,8 +187,10 @@ fn flag(param: &'static Param) -> Arg {
     if !param.default.is_empty() {
         help.push_str(&format!(" [default: {}]", param.default));
     }
-    if let Effect::Inert(why) | Effect::Refused(why) = param.effect {
-        help.push_str(&format!(" [no effect: {why}]"));
+    match param.effect {
+        Effect::Works => {}
+        Effect::Inert(why) => help.push_str(&format!(" [no effect: {why}]")),
+        Effect::Refused(why) => help.push_str(&format!(" [only the default is accepted: {why}]")),
     }
     let synopsis = param.synopsis();
     let flag = words(param.name);

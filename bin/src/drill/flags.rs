@@ -20,7 +20,7 @@ pub(super) struct Options {
     pub(super) seed: u64,
 }
 
-const STORY: &str = "story";
+const STORY: &str = "scenario";
 const ROUNDS: &str = "rounds";
 const WRITERS: &str = "writers";
 const WITNESS: &str = "witness";
@@ -73,7 +73,7 @@ fn command() -> Command {
         )
         .arg(
             Arg::new(STORY)
-                .long(STORY)
+                .long(STORY).alias("story")
                 .value_parser(["reverse", "automatic", "all"])
                 .default_value("all")
                 .help("What is played"),

@@ -417,5 +417,6 @@ impl Failover {
 /// Returns whether a replica is close enough for writes to wait for it.
 fn keeps_up(stream: &Stream, replica: NodeId) -> bool {
     let has = stream.replicas.get(&replica);
-    has.is_some_and(|has| has + BEHIND_MAX >= stream.offset) && !stream.leaving.contains(&replica)
+    has.is_some_and(|has| has.saturating_add(BEHIND_MAX) >= stream.offset)
+        && !stream.leaving.contains(&replica)
 }

@@ -409,7 +409,7 @@ fn parse_decimal(body: &[u8]) -> Option<(BigUint, BigUint, i64)> {
     let (digits, decimals) = point(&body[..e], |byte| byte.is_ascii_digit())?;
     let number = BigUint::parse_bytes(&digits, 10)?;
     // Beyond this every number is infinite or zero; within it the powers stay small.
-    let power = (exponent - decimals).clamp(-6000, 6000);
+    let power = (exponent - decimals).clamp(-6000 - digits.len() as i64, 6000);
     let ten = BigUint::from(10_u8).pow(power.unsigned_abs() as u32);
     let one = BigUint::from(1_u8);
     Some(if power >= 0 {

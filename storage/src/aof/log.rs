@@ -289,7 +289,7 @@ impl<D: Disk> Log<D> {
             name: name.to_owned(),
         };
         let made = disk.make_dir(dir);
-        made.map_err(|error| LogError::Io("make", dir.to_owned(), error))?;
+        made.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
         let mut manifest = manifest.unwrap_or_default();
         if manifest.increments.is_empty() {
             let (segment, _) = place.create_increment(&manifest, end)?;
@@ -328,7 +328,7 @@ impl<D: Disk> Log<D> {
         for piece in bytes.chunks(PIECE) {
             if let Err(error) = self.file.write_all(piece) {
                 let cut = self.file.cut(self.length);
-                cut.map_err(|worse| LogError::Io("cut", self.path(), worse))?;
+                cut.map_err(|worse| LogError::Io("truncate", self.path(), worse))?;
                 let appended = (self.length - before) as usize;
                 return Ok(Err(Full { appended, error }));
             }
@@ -386,7 +386,7 @@ impl<D: Disk> Log<D> {
         form: BaseForm,
     ) -> Result<(Self, Rewrite), LogError> {
         let made = disk.make_dir(dir);
-        made.map_err(|error| LogError::Io("make", dir.to_owned(), error))?;
+        made.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
         let old = Log::find(disk, dir, name)?.unwrap_or_default();
         let place = Place {
             disk: disk.clone(),

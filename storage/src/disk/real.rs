@@ -59,7 +59,9 @@ impl Disk for RealDisk {
     fn make_dir(&self, path: &Path) -> io::Result<()> {
         match fs::create_dir(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            done => done,
+            Err(error) => Err(error),
+            // Files in the directory are durable only if its entry in the parent is.
+            Ok(()) => File::open(path.join(".."))?.sync_all(),
         }
     }
 

@@ -14,10 +14,7 @@ pub enum VaultError {
         path: PathBuf,
     },
     /// The disk is full and the ballast has already been released.
-    Full {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Full { path: PathBuf, source: io::Error },
     /// An I/O or permission error.
     Disk {
         /// The failed operation, as a verb.
@@ -38,9 +35,7 @@ pub enum VaultError {
         why: Damage,
     },
     /// The store is unusable because of an earlier error.
-    Done {
-        path: PathBuf,
-    },
+    Done { path: PathBuf },
 }
 
 /// The kind of corruption detected.

@@ -169,7 +169,7 @@ fn nobody_renegotiates() {
     // A line with a single R makes `s_client` renegotiate.
     let run = openssl.args(args).run(b"R\n");
     assert!(run.err.contains("RENEGOTIATING"), "{run:?}");
-    assert!(!run.out.contains("+PONG"));
+    assert!(run.err.contains("no renegotiation"), "{run:?}");
     authority.client(address, Some("client")).ping();
 }
 

@@ -187,7 +187,9 @@ impl Functions {
     }
 
     fn release(&mut self, chunks: impl Iterator<Item = Chunk>) {
-        if let Ok(machine) = self.lua.get() {
+        // Chunks of a dead VM went with it, and their handles mean something else in a new one.
+        let is_current = self.lua.get().is_ok() && self.generation == self.lua.generation();
+        if is_current && let Ok(machine) = self.lua.get() {
             chunks.for_each(|chunk| machine.release(chunk));
         }
     }

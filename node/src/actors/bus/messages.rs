@@ -124,17 +124,11 @@ pub enum BusReport {
         body: Bytes,
     },
     /// The last link to a peer has closed.
-    LinkLost {
-        peer: NodeId,
-    },
+    LinkLost { peer: NodeId },
     /// The peer's process has definitely exited. Sent after [`BusReport::LinkLost`] and before any new link.
-    ProcessEnded {
-        peer: NodeId,
-    },
+    ProcessEnded { peer: NodeId },
     /// The peer is now a different process, because the previous one was not at the registered address.
-    ProcessReplaced {
-        peer: NodeId,
-    },
+    ProcessReplaced { peer: NodeId },
     /// [`Meet`] has failed.
     Unreachable {
         address: String,

@@ -52,7 +52,7 @@ use self::messages::{Finish, Replace, Synced, WritePending};
 use self::saves::Saves;
 use self::snapshot_file::SnapshotFileActor;
 use self::sync::{Sync, SyncActor};
-use super::exit_guard::ExitGuard;
+use super::exit_guard::{Child, ExitGuard};
 use super::shard::ShardActor;
 use crate::actors::gate::Gates;
 
@@ -70,7 +70,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 pub struct PersistenceActor {
     /// Shared with [`DirectWriter`].
     state: Arc<Mutex<Persistence>>,
-    _exit_guard: ExitGuard,
+    exit_guard: ExitGuard,
 }
 
 /// The open files and the operations in progress.
@@ -168,7 +168,7 @@ impl PersistenceActor {
         };
         Ok(PersistenceActor {
             state: Arc::new(Mutex::new(state)),
-            _exit_guard: exit_guard,
+            exit_guard,
         })
     }
 
@@ -369,11 +369,16 @@ impl Actor for PersistenceActor {
         let me = &mut *self.state();
         let tell = ctx.address().recipient();
         let thread = me.sync_thread.handle();
-        me.syncer = Some(SyncActor::start_in_arbiter(&thread, |_| SyncActor { tell }));
+        let guard = || ExitGuard::new(Child::Persistence, self.exit_guard.parent().clone());
+        let syncer = SyncActor {
+            tell,
+            _exit_guard: guard(),
+        };
+        me.syncer = Some(SyncActor::start_in_arbiter(&thread, |_| syncer));
         let (shard, tell) = (me.shard.clone(), ctx.address().recipient());
         let thread = me.snapshot_thread.handle();
-        let node = me.node.clone();
-        let files = move |_: &mut Context<_>| SnapshotFileActor::new(node, shard, tell);
+        let (node, guard) = (me.node.clone(), guard());
+        let files = move |_: &mut Context<_>| SnapshotFileActor::new(node, shard, tell, guard);
         me.snapshot_files = Some(SnapshotFileActor::start_in_arbiter(&thread, files));
         ctx.run_later(saves::LOOK, Self::tick);
         ctx.run_interval(SYNC_INTERVAL, |me, _| me.state().begin_sync());

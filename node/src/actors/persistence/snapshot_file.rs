@@ -2,8 +2,7 @@
 //!
 //! `PersistenceActor` starts `SnapshotFileActor` on a dedicated thread, so that the AOF never waits for a snapshot. It
 //! owns the file being written and removes it on failure. It accepts `WriteSnapshot`, `WriteEmptySnapshot`,
-//! `CancelSnapshotFile` and the shard's `SnapshotPart`s. It is not supervised: if it stops, no more snapshots are
-//! written.
+//! `CancelSnapshotFile` and the shard's `SnapshotPart`s. If it stops, the process exits.
 
 use std::fs::File;
 use std::io;
@@ -21,6 +20,7 @@ use tracing::warn;
 use super::messages::{EmptySnapshotWritten, SnapshotWritten};
 use super::saves::temporary_snapshot;
 use super::write_behind::WriteBehind;
+use crate::actors::exit_guard::ExitGuard;
 use crate::actors::shard::ShardActor;
 use crate::actors::shard::messages::{
     AbortSnapshot, SnapshotPart, SnapshotPiece, SnapshotTaken, TakeSnapshot,
@@ -62,6 +62,7 @@ pub(super) struct SnapshotFileActor {
     shard: Addr<ShardActor>,
     tell: Recipient<SnapshotWritten>,
     current: Option<Current>,
+    _exit_guard: ExitGuard,
 }
 
 struct Current {
@@ -78,12 +79,14 @@ impl SnapshotFileActor {
         node: Arc<Node>,
         shard: Addr<ShardActor>,
         tell: Recipient<SnapshotWritten>,
+        exit_guard: ExitGuard,
     ) -> Self {
         SnapshotFileActor {
             node,
             shard,
             tell,
             current: None,
+            _exit_guard: exit_guard,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Fsyncs the AOF in the background, so that appends can continue.
 //!
 //! `PersistenceActor` starts `SyncActor` on a dedicated thread. It owns no state, accepts `Sync` and replies with
-//! `Synced`. It is not supervised: if it stops, background fsyncs stop.
+//! `Synced`. If it stops, the process exits.
 
 use std::fs::File;
 
@@ -9,6 +9,7 @@ use actix::{Actor, Context, Handler, Message, Recipient};
 use almandine_storage::aof::Syncer;
 
 use super::messages::Synced;
+use crate::actors::exit_guard::ExitGuard;
 
 /// Fsyncs a file. Sent by `PersistenceActor`, one at a time.
 #[derive(Debug, Message)]
@@ -24,6 +25,7 @@ pub(super) struct Sync {
 /// Runs background fsyncs.
 pub(super) struct SyncActor {
     pub(super) tell: Recipient<Synced>,
+    pub(super) _exit_guard: ExitGuard,
 }
 
 impl Actor for SyncActor {

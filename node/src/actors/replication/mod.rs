@@ -72,8 +72,6 @@ pub struct ReplicationActor {
     pinged_ms: i64,
     /// The Unix time since which no replica has been connected.
     alone_since_ms: i64,
-    /// The offset after the last GETACK.
-    asked: u64,
     idle: Idle,
     _exit_guard: ExitGuard,
 }
@@ -100,7 +98,6 @@ impl ReplicationActor {
             replicas: BTreeMap::new(),
             pinged_ms: now_ms,
             alone_since_ms: now_ms,
-            asked: 0,
             idle: Idle::default(),
             _exit_guard: exit_guard,
         }
@@ -132,10 +129,9 @@ impl ReplicationActor {
         self.primary = Some(link.start());
     }
 
-    fn append(&self, request: &[u8]) -> u64 {
-        let offset = self.node.journal.append(request);
+    fn append(&self, request: &[u8]) {
+        self.node.journal.append(request);
         self.node.call_writer();
-        offset
     }
 
     /// Returns whether another member is taking over at the current offset. Anything appended now would make this node
@@ -148,7 +144,7 @@ impl ReplicationActor {
     fn ask(&mut self) {
         let is_primary = !self.node.replication.is_replica();
         if is_primary && self.node.replication.has_replicas() && !self.is_handing_over() {
-            self.asked = self.append(GETACK);
+            self.append(GETACK);
         }
     }
 

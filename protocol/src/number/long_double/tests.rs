@@ -1,6 +1,15 @@
 use super::*;
 
 #[test]
+fn many_digits_offset_a_large_negative_exponent() {
+    let text = format!("1{}e-7000", "0".repeat(3000));
+    assert_eq!(
+        LongDouble::parse(text.as_bytes()),
+        LongDouble::parse(b"1e-4000")
+    );
+}
+
+#[test]
 fn long_doubles_add_as_x86_does() {
     for (a, b, sum) in [
         ("10.50", "0.1", "10.6"),

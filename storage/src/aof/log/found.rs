@@ -70,7 +70,7 @@ impl<D: Disk> Log<D> {
             true => {}
             false => {
                 let made = disk.make_dir(dir);
-                made.map_err(|error| LogError::Io("make", dir.to_owned(), error))?;
+                made.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
                 place.write_manifest(&manifest)?;
             }
         }
@@ -123,7 +123,7 @@ impl<D: Disk> Log<D> {
             return Ok(());
         };
         let made = disk.make_dir(dir);
-        made.map_err(|error| LogError::Io("make", dir.to_owned(), error))?;
+        made.map_err(|error| LogError::Io("create", dir.to_owned(), error))?;
         let (temporary, path): (PathBuf, PathBuf) =
             (temporary_base(dir, name), place.path(&base.file));
         let copied = place.copy(snapshot, &temporary);

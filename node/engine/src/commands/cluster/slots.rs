@@ -64,7 +64,12 @@ fn ranges(call: &Call<'_>) -> Result<Vec<Slot>, Fault> {
     }
     let within =
         |range| Slot::all().filter(move |slot| std::ops::RangeInclusive::contains(&range, slot));
-    Ok(bounds.into_iter().flat_map(within).collect())
+    // One more than all slots is enough for the caller to find a duplicate.
+    Ok(bounds
+        .into_iter()
+        .flat_map(within)
+        .take(almandine_cluster::slot::SLOTS + 1)
+        .collect())
 }
 
 pub(super) fn flushslots(call: &mut Call<'_>) -> Outcome {

@@ -1,5 +1,4 @@
-//! An authority of one's own, certificates that it gives out, and a client that shows one. What fails panics: there is no test
-//! without.
+//! A certificate authority and a TLS client for tests. All functions panic on failure.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -20,17 +19,17 @@ use rustls::{ClientConfig, ClientConnection, NamedGroup, RootCertStore, StreamOw
 
 use crate::process::{Directory, TestNode};
 
-/// How long anything may take.
+/// Socket read and write timeout.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Groups for the exchange of keys, in the order in which a client offers them.
+/// Key exchange groups, in the order in which a client offers them.
 pub type Groups = &'static [&'static dyn SupportedKxGroup];
-/// Those of OpenSSL before 3.5.
+/// The groups offered by OpenSSL before 3.5.
 pub static CLASSIC: Groups = &[X25519, SECP256R1, SECP384R1];
-/// Those of OpenSSL from 3.5 on, and of rustls.
+/// The groups offered by OpenSSL 3.5 and later, and by rustls.
 pub static POST_QUANTUM: Groups = &[X25519MLKEM768, X25519, SECP256R1, SECP384R1];
 
-/// See the module.
+/// A self-signed CA that writes its certificates to a temporary directory.
 pub struct Authority {
     dir: Directory,
     issuer: Issuer<'static, KeyPair>,
@@ -52,7 +51,7 @@ impl Default for Authority {
 }
 
 impl Authority {
-    /// One that nobody else knows. Its certificate is in the file `ca.crt`.
+    /// Creates a CA (`ca.crt`) and issues the `server` and `client` certificates.
     pub fn new() -> Authority {
         let (dir, key) = (Directory::new(), new_key());
         let mut params = named("the authority of a test");
@@ -71,7 +70,7 @@ impl Authority {
         self.give_with(name, |_| {});
     }
 
-    /// The same for a certificate that is changed before it is signed.
+    /// Like `issue`, but lets `change` modify the certificate before it is signed.
     pub fn give_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) {
         let mut params = named(name);
         change(&mut params);
@@ -81,12 +80,12 @@ impl Authority {
         fs::write(self.dir.path(&format!("{name}.key")), key.serialize_pem()).expect("a file");
     }
 
-    /// The path of one of its files.
+    /// Returns the path of `file` in the CA's directory.
     pub fn path(&self, file: &str) -> String {
         self.dir.path(file).display().to_string()
     }
 
-    /// What a node is started with that shows `name` and trusts this authority.
+    /// Returns the arguments for a node that presents the certificate `name` and trusts this CA.
     pub fn args(&self, name: &str) -> Vec<String> {
         let mut args = Vec::new();
         for (flag, file) in [
@@ -99,7 +98,7 @@ impl Authority {
         args
     }
 
-    /// A node with a port for TLS, and where that is.
+    /// Starts a node with a TLS port and returns it with that port's address.
     pub fn node(&self, more: &[&str]) -> (TestNode, SocketAddr) {
         let port = free_port().expect("a port");
         let (mut args, port_text) = (self.args("server"), port.to_string());
@@ -113,12 +112,12 @@ impl Authority {
         (node, SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
     }
 
-    /// A client that shows the certificate `name`, or none.
+    /// Connects a client that presents the certificate `name`, if given.
     pub fn client(&self, address: SocketAddr, name: Option<&str>) -> Client {
         self.client_with(CLASSIC, address, name)
     }
 
-    /// The same, which offers these groups.
+    /// Like `client`, but offers the given key exchange groups.
     pub fn client_with(&self, groups: Groups, address: SocketAddr, name: Option<&str>) -> Client {
         let mut roots = RootCertStore::empty();
         let own = CertificateDer::from_pem_file(self.path("ca.crt")).expect("a certificate");
@@ -150,7 +149,7 @@ impl Authority {
     }
 }
 
-/// On the curve of the manual's set-up.
+/// Generates a P-256 key, as the setup in the manual does.
 fn new_key() -> KeyPair {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key")
 }
@@ -159,17 +158,17 @@ fn new_key() -> KeyPair {
 pub struct Client(StreamOwned<ClientConnection, TcpStream>);
 
 impl Client {
-    /// Whether the server has asked for another key than the one that the client sent first.
+    /// Returns whether the server sent a `HelloRetryRequest`.
     pub fn had_to_retry(&self) -> bool {
         self.0.conn.handshake_kind() == Some(rustls::HandshakeKind::FullWithHelloRetryRequest)
     }
 
-    /// The group by which keys were exchanged.
+    /// Returns the negotiated key exchange group.
     pub fn group(&self) -> Option<NamedGroup> {
         Some(self.0.conn.negotiated_key_exchange_group()?.name())
     }
 
-    /// Sends bytes and reads as many as the answer has.
+    /// Sends `request` and asserts that the reply is `expected`.
     #[track_caller]
     pub fn asks(&mut self, request: &[u8], answer: &[u8]) {
         self.0.write_all(request).expect("it is sent");
@@ -194,18 +193,18 @@ impl Client {
         String::from_utf8(heard).expect("a text")
     }
 
-    /// What is below TLS.
+    /// Returns the underlying TCP socket.
     pub fn socket(&mut self) -> &mut TcpStream {
         &mut self.0.sock
     }
 
-    /// PING, and its answer.
+    /// Sends PING and expects PONG.
     #[track_caller]
     pub fn ping(&mut self) {
         self.asks(b"PING\r\n", b"+PONG\r\n");
     }
 
-    /// Why the node does not answer.
+    /// Asserts that a PING fails and returns the error message.
     #[track_caller]
     pub fn refusal(mut self) -> String {
         let sent = self.0.write_all(b"PING\r\n");
@@ -213,7 +212,7 @@ impl Client {
         heard.expect_err("no answer").to_string()
     }
 
-    /// The certificate that the node shows.
+    /// Returns the certificate that the node presents.
     pub fn shown(&mut self) -> Vec<u8> {
         self.ping();
         let shown = self.0.conn.peer_certificates().expect("a certificate");

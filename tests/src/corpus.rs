@@ -1,4 +1,4 @@
-//! Valid inputs for the fuzzers to begin with: from nothing they would spend their time on the first bytes of a format.
+//! Valid seed inputs for the fuzzers, which would otherwise spend their time on each format's header.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::simulation;
 /// Makes the inputs of one fuzz target.
 pub type Inputs = fn() -> Vec<Vec<u8>>;
 
-/// By the names of the targets.
+/// Input generators by fuzz target name.
 pub const TARGETS: [(&str, Inputs); 5] = [
     ("requests", requests),
     ("append_only_files", append_only_files),
@@ -24,7 +24,7 @@ pub const TARGETS: [(&str, Inputs); 5] = [
     ("bus_frames", bus_frames),
 ];
 
-/// Longer inputs cost a fuzzer more time than they show it, bytes.
+/// In bytes. Longer inputs slow a fuzzer down for little extra coverage.
 const LONGEST: usize = 16 * 1024;
 
 fn newest_redis() -> Identity {
@@ -34,7 +34,7 @@ fn newest_redis() -> Identity {
     }
 }
 
-/// A few random commands in each. The first byte tells the target where to cut the rest.
+/// Returns inputs of a few random commands. The first byte selects where the target splits the rest.
 fn requests() -> Vec<Vec<u8>> {
     let cut_at = |(cut, stream)| [vec![cut], stream].concat();
     (0..=u8::MAX).zip(streams()).map(cut_at).collect()
@@ -60,14 +60,14 @@ fn streams() -> impl Iterator<Item = Vec<u8>> {
     streams.filter(|stream| stream.len() <= LONGEST)
 }
 
-/// One file for each sample.
+/// Returns one RDB file per sample.
 fn snapshots() -> Vec<Vec<u8>> {
     let keys = samples().into_iter().chain(newer_samples(&newest_redis()));
     let files = keys.map(|key| write_file(&[key].into(), &[LIBRARY]));
     files.filter(|file| file.len() <= LONGEST).collect()
 }
 
-/// What DUMP answers for each sample.
+/// Returns the DUMP payload of each sample.
 fn payloads() -> Vec<Vec<u8>> {
     let (limits, mut rng, mut payloads) = (Thresholds::default(), Rng::new(1), Vec::new());
     for file in snapshots() {

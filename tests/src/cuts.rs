@@ -1,9 +1,8 @@
-//! Full copies that break off at random points: our node has the data it had, or those of its primary, whole, in memory and in
-//! its append-only file.
+//! Interrupts full resyncs at random points. The replica must hold either its complete old dataset or the primary's,
+//! both in memory and in its AOF.
 //!
-//! Each time the primary has other data under the same names and a stream that is new to the node, the link breaks after a random
-//! number of bytes, and what the node holds is compared key by key; then it is killed and started again from its files, which are
-//! compared as well.
+//! In each round the primary gets different values under the same keys and a new replication ID. The link breaks after
+//! a random number of bytes, and the replica is compared key by key, before and after a kill and restart.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,28 +13,28 @@ use crate::contents::{Content, Contents, Held, differences, fill, fill_newer, he
 use crate::process::{Proxy, Running, Server, Start, wait_until};
 use crate::resp::{Client, info_field};
 
-/// A busy machine may need long.
+/// Generous, because tests share the host.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Ways to load a copy that promise to keep the old data until the new ones are whole.
+/// The `repl-diskless-load` modes that keep the old dataset until the new one is complete.
 const WAYS: [&str; 3] = ["disabled", "swapdb", "on-empty-db"];
 
-/// What is played.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Whom our node follows.
+    /// The server that acts as the primary.
     pub peer: Server,
-    /// How often.
+    /// Number of rounds.
     pub times: u64,
-    /// Decides where links break.
+    /// Seed for the disconnect points.
     pub seed: u64,
 }
 
-/// What was seen; all of it whole.
+/// Statistics of a successful run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// How often the link broke before the copy was here whole.
+    /// Rounds in which the link broke before the snapshot was complete.
     pub old: u64,
-    /// How often behind it.
+    /// Rounds in which the link broke after the snapshot.
     pub new: u64,
 }
 
@@ -50,10 +49,10 @@ impl fmt::Display for Report {
     }
 }
 
-/// Plays the plan, and tells what it does.
+/// Runs `plan`.
 ///
 /// # Errors
-/// What was neither the old data nor the new ones.
+/// Fails if the replica holds neither the old nor the new dataset.
 pub fn run(plan: &Plan, mut tell: impl FnMut(String)) -> Result<Report, String> {
     let start = |server| Start::new(server).run().map_err(|error| error.to_string());
     let primary = start(plan.peer.clone())?;
@@ -68,7 +67,7 @@ pub fn run(plan: &Plan, mut tell: impl FnMut(String)) -> Result<Report, String> 
     let (mut held, mut report) = (Contents::new(), Report::default());
     for round in 0..plan.times {
         let (offered, size) = prepare(&primary, round)?;
-        // Some links break in the handshake, and some in the stream behind the copy.
+        // Some links break during the handshake, and some after the snapshot.
         let bytes = rng.below(size + size / 4);
         let way = WAYS[rng.below(WAYS.len())];
         call(
@@ -96,7 +95,7 @@ pub fn run(plan: &Plan, mut tell: impl FnMut(String)) -> Result<Report, String> 
     Ok(report)
 }
 
-/// Gives the primary other data, of which a copy has about so many bytes, and a stream that nobody knows.
+/// Gives the primary a new dataset and replication ID. Returns the contents and the approximate snapshot size.
 fn prepare(primary: &Running, round: u64) -> Result<(Contents, usize), String> {
     let client = &mut primary.client();
     call(client, "FLUSHALL")?;
@@ -109,7 +108,7 @@ fn prepare(primary: &Running, round: u64) -> Result<(Contents, usize), String> {
     Ok((held_by(client), usize::try_from(size).unwrap_or(usize::MAX)))
 }
 
-/// The samples with their values exchanged, so that no mixture of two rounds is one of them; and something long.
+/// Returns the samples plus some large values. Values are rotated, so that a mix of two rounds matches neither.
 fn data(round: u64) -> Contents {
     let samples = samples();
     let turn = usize::try_from(round).unwrap_or(0) % samples.len();
@@ -130,7 +129,7 @@ fn data(round: u64) -> Contents {
     data
 }
 
-/// Has the node follow until the link breaks, and waits until it does nothing with what it has received.
+/// Replicates until the link breaks, then waits for the node to finish processing what it received.
 fn follow_until_cut(node: &Running, proxy: &Proxy, bytes: usize) -> Result<(), String> {
     proxy.open();
     proxy.close_after(bytes);
@@ -142,7 +141,7 @@ fn follow_until_cut(node: &Running, proxy: &Proxy, bytes: usize) -> Result<(), S
         info_field(&info, name).map(str::to_owned)
     };
     let is = |client: &mut Client, name, value: &str| field(client, name).as_deref() == Some(value);
-    // Behind the copy there may be too little to come that far.
+    // The stream may never reach the byte limit after the snapshot.
     let is_over = || proxy.is_closed() || is(&mut client, "master_link_status", "up");
     if !wait_until(PATIENCE, is_over) {
         return Err(format!("the link does not come up:\n{}", node.log()));
@@ -161,7 +160,7 @@ fn follow_until_cut(node: &Running, proxy: &Proxy, bytes: usize) -> Result<(), S
     }
 }
 
-/// Whether `found` is `new`; anything but that and `old` is an error.
+/// Returns `true` if `found` equals `new`, `false` if it equals `old`, and an error otherwise.
 fn which(old: &Contents, new: &Contents, found: &Contents) -> Result<bool, String> {
     let from_new = differences(new, found);
     if from_new.is_empty() {

@@ -1,8 +1,8 @@
-//! A strict reader of what Prometheus scrapes: its own text format, and OpenMetrics.
+//! A strict parser for the Prometheus text format and OpenMetrics.
 
 use std::collections::BTreeMap;
 
-/// All series of a text, by name and labels as they are written, and the types of the families.
+/// A parsed scrape. Series are keyed by their name and labels as written.
 #[derive(Debug, Default)]
 pub struct Exposition {
     /// Values by series.
@@ -106,7 +106,7 @@ fn is_name(text: &str) -> bool {
     text.starts_with(is_letter) && text.chars().all(|c| is_letter(c) || c.is_ascii_digit())
 }
 
-/// Nothing, or `{name="value",...}`; a quote, a backslash and a line feed in a value are escaped, and nothing else.
+/// Validates an optional `{name="value",...}`. Only quotes, backslashes and line feeds may be escaped.
 fn check_labels(labels: &str) -> Result<(), &'static str> {
     if labels.is_empty() {
         return Ok(());

@@ -1,7 +1,7 @@
-//! What servers say about their commands: COMMAND and COMMAND DOCS as one line of JSON for each command and subcommand.
+//! Command metadata from COMMAND and COMMAND DOCS, as one JSON line per command and subcommand.
 //!
-//! `data/commands.jsonl` holds what Redis and Valkey say. Where both say the same there is one line, else one for each.
-//! `data/announced.jsonl` holds what their manuals say of versions that nobody has asked yet.
+//! `data/commands.jsonl` records Redis and Valkey, with one line where they agree and one each otherwise.
+//! `data/announced.jsonl` is taken from the manuals of versions that have not been queried yet.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,18 +11,18 @@ use serde_json::{Value as Json, json};
 
 use crate::resp::{Client, Value};
 
-/// One command or subcommand of one or several servers.
+/// A command's or subcommand's metadata, as reported by one or more servers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Fact {
     /// As COMMAND writes it, in lower case: `config|get`.
     pub name: String,
-    /// The servers that say this.
+    /// The servers that report this metadata.
     pub of: Vec<String>,
     /// The heading under which the documentation lists it.
     pub group: String,
-    /// The version that brought it.
+    /// The version that introduced the command.
     pub since: String,
-    /// Number of arguments, the name included; negative = at least.
+    /// Argument count including the name. A negative value is a minimum.
     pub arity: i64,
     /// In alphabetic order.
     pub flags: Vec<String>,
@@ -30,22 +30,22 @@ pub struct Fact {
     pub keys: Vec<i64>,
     /// Categories in alphabetic order.
     pub acl: Vec<String>,
-    /// As COMMAND writes them, without notes for people; flags in alphabetic order.
+    /// Key specs without their notes, with sorted flags.
     pub key_specs: Json,
 }
 
 impl Fact {
-    /// Of a subcommand the command it belongs to, of a command itself.
+    /// Returns the top-level command name.
     pub fn command(&self) -> &str {
         self.name.split('|').next().unwrap_or_default()
     }
 
-    /// Whether two servers say the same.
+    /// Returns whether the metadata is identical.
     pub fn agrees(&self, other: &Fact) -> bool {
         self.differences(other).is_empty()
     }
 
-    /// In what they differ, for people.
+    /// Describes each field that differs.
     pub fn differences(&self, other: &Fact) -> Vec<String> {
         let pairs = [
             ("group", json!(self.group), json!(other.group)),
@@ -92,23 +92,23 @@ impl Fact {
     }
 }
 
-/// The file of what Redis and Valkey say.
+/// Returns the path of `commands.jsonl`.
 pub fn path() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data/commands.jsonl")
 }
 
-/// What Redis and Valkey say, from the file.
+/// Reads the recorded metadata of Redis and Valkey.
 ///
 /// # Panics
-/// If the file is not what [`lines_of`] makes.
+/// If the file is not in the format of [`to_jsonl`].
 pub fn read() -> Vec<Fact> {
     read_from(&path())
 }
 
-/// What their manuals say of commands that came later.
+/// Reads the metadata of newer commands, taken from the manuals.
 ///
 /// # Panics
-/// If the file is not what [`lines_of`] makes.
+/// If the file is not in the format of [`to_jsonl`].
 pub fn announced() -> Vec<Fact> {
     read_from(&path().with_file_name("announced.jsonl"))
 }
@@ -123,7 +123,7 @@ fn read_from(path: &Path) -> Vec<Fact> {
     text.lines().map(fact).collect()
 }
 
-/// The text of the file.
+/// Serializes the metadata, one JSON object per line.
 pub fn lines_of(facts: &[Fact]) -> String {
     facts
         .iter()
@@ -131,7 +131,7 @@ pub fn lines_of(facts: &[Fact]) -> String {
         .collect()
 }
 
-/// What several servers say, sorted by name.
+/// Merges the metadata of several servers, sorted by command name.
 pub fn unite(servers: impl IntoIterator<Item = Vec<Fact>>) -> Vec<Fact> {
     let mut united: BTreeMap<String, Vec<Fact>> = BTreeMap::new();
     for mut fact in servers.into_iter().flatten() {
@@ -144,10 +144,10 @@ pub fn unite(servers: impl IntoIterator<Item = Vec<Fact>>) -> Vec<Fact> {
     united.into_values().flatten().collect()
 }
 
-/// Asks a server about its commands; `name` is what the facts call it.
+/// Queries a server's command metadata and labels it with `name`.
 ///
 /// # Panics
-/// If it does not answer in RESP3 as Redis does: there is nothing to compare then.
+/// If the replies are not in Redis's RESP3 format.
 pub fn ask(client: &mut Client, name: &str) -> Vec<Fact> {
     let docs = documents(call(client, &["COMMAND", "DOCS"]));
     let mut facts = Vec::new();
@@ -228,7 +228,7 @@ fn describe(entry: Value, server: &str, docs: &Documents, facts: &mut Vec<Fact>)
     }
 }
 
-/// A key spec without its notes, which are for people.
+/// Converts a key spec to JSON, dropping its notes.
 fn key_spec(spec: Value) -> Json {
     let Value::Map(fields) = spec else {
         panic!("a key spec is no map: {spec:?}");

@@ -1,9 +1,9 @@
-//! Flags of the tools: `--name value`, `--switch`, and what remains.
+//! Command-line parsing for the tools: `--name value`, `--switch` and positional arguments.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-/// Parsed arguments. A flag that nobody asked for is an error: see [`Flags::finish`].
+/// Parsed arguments. [`Flags::finish`] rejects any flag that was not consumed.
 pub struct Flags {
     values: BTreeMap<String, Vec<String>>,
     rest: Vec<String>,
@@ -69,7 +69,7 @@ impl Flags {
         self.values.remove(name).unwrap_or_default()
     }
 
-    /// Takes the first word that is no flag, `default` if there is none.
+    /// Takes the first positional argument, or `default` if there is none.
     pub fn rest_word(&mut self, default: &str) -> String {
         match self.rest.is_empty() {
             true => default.to_owned(),
@@ -77,7 +77,7 @@ impl Flags {
         }
     }
 
-    /// What is no flag; an error if there are flags left.
+    /// Returns the positional arguments. Fails if any flag was not consumed.
     pub fn finish(self) -> Result<Vec<String>, String> {
         match self.values.keys().next() {
             Some(name) => Err(format!("--{name} is no flag of this tool")),

@@ -1,29 +1,29 @@
-//! Process harness, conversations, differential tests and benches of Almandine.
+//! Almandine's process harness, transcript tests, differential tests, simulator and benchmarks.
 //!
 //! ```text
-//!   resp.rs        a RESP client that shows every byte
-//!   authority.rs   certificates, and a client that shows one
-//!   process/       real processes: the node, redis-server and its kin
-//!   bench/         figures of our node beside its peers
-//!   conversation/  what clients say and what the server must answer, as text files
-//!   differential/ random commands for our node and for a peer at once
-//!   kills/         the node is killed under load, and what it has acknowledged is looked for
-//!   cuts.rs        full copies break off, and what the node holds is compared
-//!   pods/          what Kubernetes would do with our manifests, in network namespaces
-//!   pressure/      the disk is full and memory short, again and again
-//!   cluster/       real nodes that form a cluster: started, killed, frozen, asked
-//!   failovers/     primaries are killed or replaced under load, and what was replicated is looked for
-//!   sentinel/      clients of Sentinel, while primaries are killed, replaced and frozen
-//!   crash_images/ the vault on a disk that forgets what was not synced
-//!   simulation/    many machines of the cluster with a clock, disks and a network of their own
-//!   contents/      what servers and RDB files hold, to be compared
-//!   corpus.rs      valid inputs for the fuzzers to begin with
-//!   exposition.rs  a strict reader of what Prometheus scrapes
-//!   scrapes.rs     what writers feel of those who scrape figures
-//!   load.rs        a server that is kept busy while a test does something to it
-//!   flags.rs       flags of the tools and of the benches
-//!   facts.rs       what servers say about their commands
-//!   sys.rs         system calls that the standard library does not offer
+//!   resp.rs          a RESP client that exposes the raw bytes
+//!   authority.rs     a test certificate authority and a TLS client
+//!   process/         child processes: Almandine, Redis, Valkey and their tools
+//!   bench/           benchmarks of Almandine against Redis and Valkey
+//!   transcript/      requests and expected replies, stored as text files
+//!   differential/    sends random commands to Almandine and a reference server, and compares them
+//!   kills/           kills a node under load and checks that acknowledged writes survive
+//!   resync_faults.rs interrupts full resyncs and checks the replica's data
+//!   pods/            emulates Kubernetes for our manifests, using network namespaces
+//!   pressure/        repeated disk-full and out-of-memory conditions
+//!   cluster/         starts, kills, freezes and queries a cluster of real nodes
+//!   failovers/       failovers and switchovers under load, checked for lost writes
+//!   sentinel/        runs Sentinel clients while primaries are killed, replaced and frozen
+//!   crash_images/    the metadata store on a disk that loses unsynced writes
+//!   simulation/      cluster state machines with simulated clocks, disks and network
+//!   contents/        comparable dumps of servers and RDB files
+//!   corpus.rs        seed inputs for the fuzzers
+//!   exposition.rs    a strict parser for the Prometheus text format
+//!   scrapes.rs       the effect of metrics scrapes on write latency
+//!   load.rs          background load for tests
+//!   flags.rs         command-line flags of the tools and benchmarks
+//!   facts.rs         command metadata as reported by a server
+//!   sys.rs           system calls that the standard library does not offer
 //! ```
 
 pub mod authority;

@@ -1,4 +1,4 @@
-//! A server that is kept busy while a test does something to it.
+//! Background load for tests.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use crate::differential::Requests;
 use crate::process::Identity;
 use crate::resp::Client;
 
-/// Requests that are sent together.
+/// Random requests per batch.
 const TOGETHER: usize = 50;
 
-/// Random requests on data of all types, some of which soon expire, in several databases. Ends when it is dropped.
+/// Sends random requests on all data types and several databases, including short TTLs. Stops on drop.
 pub struct Load {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<usize>>,
 }
 
 impl Load {
-    /// Begins; `seed` decides the requests, `weakest` is who must know the commands.
+    /// Starts the load, using only commands that `oldest` supports.
     pub fn begin(address: SocketAddr, seed: u64, weakest: &Identity) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let (requests, told) = (Requests::new(seed, weakest), stop.clone());
@@ -30,10 +30,10 @@ impl Load {
         }
     }
 
-    /// Ends; returns how many requests were answered.
+    /// Stops the load and returns the number of replies received.
     ///
     /// # Panics
-    /// If the server has not answered one.
+    /// If a request got no reply.
     pub fn end(mut self) -> usize {
         self.stop.store(true, Ordering::Release);
         let thread = self.thread.take().expect("it ends once");
@@ -64,8 +64,8 @@ fn work(address: SocketAddr, mut requests: Requests, stop: &AtomicBool) -> usize
     count
 }
 
-/// Requests for streams after which servers of others and their replicas do not hold the same groups: a consumer who reads
-/// again what he has got, of which only our node tells its replicas, and counts that cannot be, which Redis 8 corrects.
+/// Returns whether the request can make consumer groups differ between a reference server and its replicas. Only
+/// Almandine replicates re-reads of pending entries, and Redis 8 corrects impossible counters.
 fn differs_in_groups(request: &[Vec<u8>]) -> bool {
     let is = |word: &Vec<u8>, name: &[u8]| word.eq_ignore_ascii_case(name);
     let reads_again = is(&request[0], b"xreadgroup") && request.last().is_some_and(|id| id != b">");
@@ -73,8 +73,8 @@ fn differs_in_groups(request: &[Vec<u8>]) -> bool {
     reads_again || request.iter().any(counts)
 }
 
-/// Only old servers read hexadecimal scores, blanks before numbers, and the least count of LREM. What a primary that reads them
-/// passes on is refused by a later one, which then has not the same.
+/// Returns whether the request may contain a number that only old servers accept: a hexadecimal score, a leading space,
+/// or LREM's minimum count. A newer replica would reject it and diverge.
 fn reads_odd_numbers(request: &[Vec<u8>]) -> bool {
     let is = |name: &[u8]| request[0].eq_ignore_ascii_case(name);
     let is_odd = |word: &Vec<u8>| {
@@ -88,7 +88,7 @@ fn reads_odd_numbers(request: &[Vec<u8>]) -> bool {
         || (is(b"lrem") && request.iter().any(|word| word == least.as_bytes()))
 }
 
-/// Keys that soon expire, and another database now and then.
+/// Returns requests that create short-lived keys and occasionally switch databases.
 fn passing(round: usize) -> Vec<Vec<Vec<u8>>> {
     let number = round % 100;
     let lines = [

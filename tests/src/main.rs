@@ -1,4 +1,4 @@
-//! `cargo run -p almandine-tests -- help`: tools for those who write tests.
+//! Test tools. Run `cargo run -p almandine-tests -- help` for a list.
 
 use std::process::ExitCode;
 

@@ -1,9 +1,9 @@
-//! What tests say to servers and hear of them.
+//! RESP client types and helpers for tests.
 
 pub use almandine_probe::{Client, ClientError};
 pub use almandine_protocol::{Malformed, Value, Version as Protocol, decode};
 
-/// A field of what INFO or CLUSTER INFO says.
+/// Returns a field of INFO or CLUSTER INFO output.
 pub fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     let value = |line: &'a str| line.strip_prefix(name)?.strip_prefix(':');
     info.lines().find_map(value)

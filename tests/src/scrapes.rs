@@ -1,5 +1,5 @@
-//! What writers feel of those who scrape `/metrics`: both are measured in turn, so that whatever else the machine does disturbs them
-//! alike.
+//! Measures the effect of `/metrics` scrapes on writers. Phases with and without scrapes alternate, so that background
+//! noise affects both equally.
 
 use std::fmt;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -13,41 +13,40 @@ use hdrhistogram::Histogram;
 
 use crate::process::{Running, Server, Start};
 
-/// Why it gave up, for people.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Parts of the time with scrapes; each is followed by one without, which is as long.
+/// Number of scrape phases. Each is followed by an equally long baseline phase.
 const ROUNDS: usize = 20;
-/// Requests begin in one of these parts, or when nothing is measured.
+/// The phase in which a write starts. `IDLE` is not measured.
 const IDLE: usize = 0;
 const ALONE: usize = 1;
 const SCRAPED: usize = 2;
 
-/// What to measure.
+/// Benchmark settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// How often `/metrics` is asked for.
+    /// Total number of scrapes.
     pub scrapes: usize,
-    /// How often in a second.
+    /// Scrapes per second.
     pub rate: usize,
-    /// Connections that write, each of which waits for every reply.
+    /// Writer connections, without pipelining.
     pub writers: usize,
 }
 
-/// What there was to see.
+/// Scrape and write latencies.
 pub struct Report {
     scrapes: Histogram<u64>,
     /// Time with scrapes, and without.
     time: [Duration; 2],
-    /// What writes took, nanoseconds.
+    /// Write latencies in nanoseconds.
     alone: Histogram<u64>,
     scraped: Histogram<u64>,
 }
 
-/// Measures it with a node of its own.
+/// Runs the measurement on a new node.
 ///
 /// # Errors
-/// The node does not start, or does not answer.
+/// Fails if the node does not start or reply.
 pub fn measure(plan: &Plan) -> Result<Report, Failure> {
     let port = free_port()?;
     let start = Start::new(Server::Almandine).keeps_together();
@@ -75,7 +74,7 @@ pub fn measure(plan: &Plan) -> Result<Report, Failure> {
     })
 }
 
-/// What scrapes took, and how long there were some, and none.
+/// Runs the phases. Returns the scrape latencies and the time spent with and without scrapes.
 fn scrape(
     plan: &Plan,
     http: &mut Http,
@@ -105,7 +104,7 @@ fn scrape(
     Ok((times, [with, without]))
 }
 
-/// Writes until it is over; what each write took, by the part in which it began.
+/// Writes until `stop` is set. Returns the latencies by phase.
 fn write(
     node: &Running,
     part: &AtomicUsize,
@@ -124,7 +123,7 @@ fn write(
     Ok(times)
 }
 
-/// A connection that carries one scrape after the other, as Prometheus's do.
+/// A keep-alive connection, as Prometheus uses.
 struct Http {
     stream: BufReader<TcpStream>,
     request: String,
@@ -141,7 +140,7 @@ impl Http {
         })
     }
 
-    /// Asks for the figures, and reads them.
+    /// Fetches the body of `/metrics`.
     fn metrics(&mut self) -> Result<Vec<u8>, Failure> {
         self.stream.get_mut().write_all(self.request.as_bytes())?;
         let (mut line, mut length) = (String::new(), None);
@@ -165,7 +164,6 @@ impl Http {
 }
 
 impl fmt::Display for Report {
-    /// A table, and what a scrape took.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let micros = |times: &Histogram<u64>, part| times.value_at_quantile(part) as f64 / 1e3;
         writeln!(f, "| | writes/s | p50 us | p99 us |\n|---|---|---|---|")?;

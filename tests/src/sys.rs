@@ -29,7 +29,8 @@ pub fn tie_child(command: &mut Command, cpu: Option<usize>) {
     }
 }
 
-/// What the units of packages forbid a server, as far as it might try: to set priorities, limits, owners, places of memory.
+/// System calls that the packaged systemd units forbid and that a server might attempt: setting priorities, limits,
+/// ownership and NUMA policy.
 const FORBIDDEN: &[libc::c_long] = &[
     libc::SYS_sched_setscheduler,
     libc::SYS_sched_setattr,
@@ -45,7 +46,7 @@ const FORBIDDEN: &[libc::c_long] = &[
     libc::SYS_move_pages,
 ];
 
-/// Has the kernel end `command` when it makes such a call, as systemd does for these units.
+/// Installs a seccomp filter that kills `command` on a forbidden call, as systemd does.
 pub fn confine_as_service(command: &mut Command) {
     let line = |code: u32, jump_if_equal, value| libc::sock_filter {
         code: code as u16,
@@ -54,7 +55,7 @@ pub fn confine_as_service(command: &mut Command) {
         k: value,
     };
     let ends = libc::BPF_RET | libc::BPF_K;
-    // The number of the call comes first in what a filter may look at.
+    // The system call number is the first field of `seccomp_data`.
     let mut program = vec![line(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
     for (number, after) in FORBIDDEN.iter().zip((1..=FORBIDDEN.len()).rev()) {
         let compare = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
@@ -62,7 +63,7 @@ pub fn confine_as_service(command: &mut Command) {
     }
     program.push(line(ends, 0, libc::SECCOMP_RET_ALLOW));
     program.push(line(ends, 0, libc::SECCOMP_RET_KILL_PROCESS));
-    // SAFETY: the closure runs between fork and exec and makes only async-signal-safe calls; the program lives in it.
+    // SAFETY: the closure runs between fork and exec, makes only async-signal-safe calls and owns the BPF program.
     unsafe {
         command.pre_exec(move || {
             let filter = libc::sock_fprog {
@@ -76,12 +77,12 @@ pub fn confine_as_service(command: &mut Command) {
     }
 }
 
-/// Lets no file of `command` grow beyond `bytes`: a write beyond fails, as on a full disk. See [`change_file_limit`].
+/// Limits the file size of `command`, so that writes fail as on a full disk. See [`change_file_limit`].
 pub fn limit_files(command: &mut Command, bytes: u64) {
     // SAFETY: the closure runs between fork and exec and makes only async-signal-safe calls on plain values.
     unsafe {
         command.pre_exec(move || {
-            // The signal would end the process instead.
+            // SIGXFSZ would otherwise kill the process.
             if libc::signal(libc::SIGXFSZ, libc::SIG_IGN) == libc::SIG_ERR {
                 return Err(io::Error::last_os_error());
             }
@@ -102,7 +103,7 @@ pub fn change_file_limit(pid: u32, bytes: u64) -> io::Result<()> {
     check(unsafe { libc::prlimit(pid, libc::RLIMIT_FSIZE, &raw const limit, nowhere) }).map(drop)
 }
 
-/// Lets process `pid` open no file whose number would be `files` or higher, but for those that it has.
+/// Sets the soft open-file limit of process `pid`. Open descriptors are unaffected.
 pub fn change_open_files(pid: u32, files: u64) -> io::Result<()> {
     let pid = libc::pid_t::try_from(pid).map_err(|_| io::Error::other("no such pid"))?;
     let mut limit = libc::rlimit {
@@ -118,7 +119,7 @@ pub fn change_open_files(pid: u32, files: u64) -> io::Result<()> {
     check(unsafe { libc::prlimit(pid, libc::RLIMIT_NOFILE, &raw const limit, nowhere) }).map(drop)
 }
 
-/// Mounts a file system of `bytes` in memory on `dir`; only root may.
+/// Mounts a tmpfs of `bytes` on `dir`. Requires root.
 pub fn mount_memory(dir: &std::path::Path, bytes: u64) -> io::Result<()> {
     mount(dir, bytes, 0)
 }
@@ -133,7 +134,7 @@ pub fn mount_memory_if_permitted(dir: &std::path::Path, bytes: u64) -> bool {
     crate::process::said_if_missing(mounted.ok(), "the right to mount a tmpfs (root)").is_some()
 }
 
-/// Changes the size of what [`mount_memory`] has mounted; it cannot be less than is in use.
+/// Resizes a tmpfs from [`mount_memory`]. Fails if `bytes` is less than the space in use.
 pub fn resize_memory(dir: &std::path::Path, bytes: u64) -> io::Result<()> {
     mount(dir, bytes, libc::MS_REMOUNT)
 }
@@ -141,7 +142,7 @@ pub fn resize_memory(dir: &std::path::Path, bytes: u64) -> io::Result<()> {
 fn mount(dir: &std::path::Path, bytes: u64, flags: libc::c_ulong) -> io::Result<()> {
     let target = path(dir)?;
     let options = std::ffi::CString::new(format!("size={bytes}"))?;
-    // SAFETY: all three are strings that end with a zero and live until the call returns.
+    // SAFETY: all strings are NUL-terminated and live until the call returns.
     check(unsafe {
         libc::mount(
             c"tmpfs".as_ptr(),
@@ -157,16 +158,16 @@ fn mount(dir: &std::path::Path, bytes: u64, flags: libc::c_ulong) -> io::Result<
 /// Undoes [`mount_memory`], even if files are still open.
 pub fn unmount(dir: &std::path::Path) -> io::Result<()> {
     let target = path(dir)?;
-    // SAFETY: a string that ends with a zero and lives until the call returns.
+    // SAFETY: the string is NUL-terminated and lives until the call returns.
     check(unsafe { libc::umount2(target.as_ptr(), libc::MNT_DETACH) }).map(drop)
 }
 
 /// Bytes that may still be written to the file system of `dir`.
 pub fn free_space(dir: &std::path::Path) -> io::Result<u64> {
     let dir = path(dir)?;
-    // SAFETY: plain numbers for which all zeros is a value.
+    // SAFETY: `statvfs` holds only integers, so all zeros is a valid value.
     let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
-    // SAFETY: a string that ends with a zero, and `found` is writable for the call.
+    // SAFETY: the string is NUL-terminated, and `found` is writable for the call.
     check(unsafe { libc::statvfs(dir.as_ptr(), &raw mut found) })?;
     Ok(found.f_bavail * found.f_frsize)
 }
@@ -176,7 +177,7 @@ fn path(path: &std::path::Path) -> io::Result<std::ffi::CString> {
     Ok(std::ffi::CString::new(path.as_os_str().as_bytes())?)
 }
 
-/// Lets the calling thread run on `cpu` only.
+/// Pins the calling thread to `cpu`.
 pub fn set_affinity(cpu: usize) -> io::Result<()> {
     // SAFETY: cpu_set_t is plain data for which all zeros is the empty set; CPU_SET checks its bounds.
     let set = unsafe {
@@ -188,14 +189,14 @@ pub fn set_affinity(cpu: usize) -> io::Result<()> {
     check(unsafe { libc::sched_setaffinity(0, size_of_val(&set), &raw const set) }).map(drop)
 }
 
-/// From now on the calling thread runs only where no other wants to.
+/// Moves the calling thread to `SCHED_IDLE`.
 pub fn run_when_idle() -> io::Result<()> {
     let priority = libc::sched_param { sched_priority: 0 };
     // SAFETY: the parameter lives until the call returns.
     check(unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const priority) }).map(drop)
 }
 
-/// CPU time that all threads of process `pid` have used, those that have ended included.
+/// Returns the CPU time of process `pid`, including threads that have exited.
 pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     let pid = libc::pid_t::try_from(pid).map_err(|_| io::Error::other("no such pid"))?;
     let mut clock = 0;
@@ -207,7 +208,7 @@ pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     clock_time(clock)
 }
 
-/// Processor time that this thread has used.
+/// Returns the CPU time of the calling thread.
 pub fn thread_time() -> io::Result<Duration> {
     clock_time(libc::CLOCK_THREAD_CPUTIME_ID)
 }
@@ -224,7 +225,7 @@ fn clock_time(clock: libc::clockid_t) -> io::Result<Duration> {
     Ok(Duration::new(seconds, nanos))
 }
 
-/// Raises the number of files this process may open to `wanted`, or as far as it may.
+/// Raises the soft open-file limit to `wanted`, capped at the hard limit, and returns it.
 pub fn raise_open_files(wanted: u64) -> io::Result<u64> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,
@@ -240,7 +241,7 @@ pub fn raise_open_files(wanted: u64) -> io::Result<u64> {
     Ok(limit.rlim_cur)
 }
 
-/// Has the calling thread, and those that it starts, use the network namespace that has this file; only root may.
+/// Moves the calling thread, and threads it starts later, into a network namespace. Requires root.
 pub fn enter_network(namespace: &std::path::Path) -> io::Result<()> {
     let file = std::fs::File::open(namespace)?;
     // SAFETY: the descriptor is open until the call returns.
@@ -254,7 +255,7 @@ pub fn signal(pid: u32, signal: i32) -> io::Result<()> {
     check(unsafe { libc::kill(pid, signal) }).map(drop)
 }
 
-/// How many bytes the system keeps for whoever reads from `socket`, at most about twice as many.
+/// Sets `SO_RCVBUF`. The kernel may buffer up to twice that.
 pub fn set_receive_buffer(socket: BorrowedFd<'_>, bytes: i32) -> io::Result<()> {
     // SAFETY: the option is a number that lives until the call returns, and its size is passed.
     check(unsafe {
@@ -269,7 +270,7 @@ pub fn set_receive_buffer(socket: BorrowedFd<'_>, bytes: i32) -> io::Result<()> 
     .map(drop)
 }
 
-/// Makes the end of a connection a reset instead of a polite close.
+/// Makes closing `socket` send RST instead of FIN.
 pub fn reset_on_close(socket: BorrowedFd<'_>) -> io::Result<()> {
     let linger = libc::linger {
         l_onoff: 1,
@@ -294,33 +295,30 @@ pub struct Poll {
     events: Vec<libc::epoll_event>,
 }
 
-/// What [`Poll`] waits for.
+/// The readiness that [`Poll`] waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Interest {
-    /// Bytes to read.
     Read,
-    /// Bytes to read or room to write.
     ReadWrite,
 }
 
 impl Poll {
-    /// Waits for nothing yet.
     pub fn new() -> io::Result<Poll> {
         // SAFETY: no memory is passed.
         let epoll = check(unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) })?;
         Ok(Poll {
-            // SAFETY: the descriptor was just made and is owned by nobody else.
+            // SAFETY: the descriptor was just created and has no other owner.
             epoll: unsafe { OwnedFd::from_raw_fd(epoll) },
             events: vec![libc::epoll_event { events: 0, u64: 0 }; 256],
         })
     }
 
-    /// Waits for `socket` too; `token` is what [`Poll::wait`] calls it.
+    /// Registers `socket`. [`Poll::wait`] reports it as `token`.
     pub fn add(&self, socket: BorrowedFd<'_>, token: usize, interest: Interest) -> io::Result<()> {
         self.control(libc::EPOLL_CTL_ADD, socket, token, interest)
     }
 
-    /// Changes what is waited for.
+    /// Changes the interest of a registered socket.
     pub fn change(
         &self,
         socket: BorrowedFd<'_>,
@@ -357,7 +355,7 @@ impl Poll {
         .map(drop)
     }
 
-    /// The tokens of sockets that are ready; none if `timeout` passed first.
+    /// Fills `ready` with the tokens of ready sockets, or leaves it empty on timeout.
     pub fn wait(&mut self, timeout: Duration, ready: &mut Vec<usize>) -> io::Result<()> {
         ready.clear();
         let timeout = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);

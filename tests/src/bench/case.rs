@@ -1,4 +1,4 @@
-//! A command that is measured: how its requests are made, and its data filled in. The commands are listed in `cases.rs`.
+//! Request generation and dataset loading for the benchmark cases in `cases.rs`.
 
 use std::str::FromStr;
 
@@ -9,10 +9,10 @@ use super::cases::{BASIC, OTHERS};
 use super::load::{ReplyForm, Requests};
 use crate::resp::{Client, encode_request};
 
-/// A command under measurement.
+/// A benchmarked command.
 #[derive(Debug, Clone, Copy)]
 pub struct Case {
-    /// As in tables and flags.
+    /// The name used in tables and flags.
     pub name: &'static str,
     pub(super) data: Data,
     /// All requests have the same length.
@@ -23,35 +23,35 @@ pub struct Case {
     pub(super) wear: Wear,
 }
 
-/// What requests do to their data.
+/// How a case's requests affect its dataset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wear {
-    /// They leave it as large as it is.
+    /// The dataset keeps its size.
     None,
-    /// They add to it: it is filled in anew for each sample.
+    /// The dataset grows, so it is reloaded for each sample.
     Grows,
-    /// The same, and each request can be sent only once.
+    /// Each request can be sent only once, and the dataset is reloaded for each sample.
     UsesUp,
 }
 
-/// What a server holds before it is measured.
+/// The data loaded into a server before it is measured.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Data {
-    /// Data of one name are filled in once for several cases.
+    /// Consecutive cases with the same dataset name share one load.
     pub(super) name: &'static str,
-    /// How many requests make it, for [`Size::keys`].
+    /// Maps [`Size::keys`] to the number of requests that load the dataset.
     pub(super) count: fn(usize) -> usize,
     pub(super) request: Template,
 }
 
-/// Writes commands: one a line, a blank between two arguments.
+/// Generates commands, one per line, with arguments separated by spaces.
 pub(super) type Template = fn(&mut Draw) -> String;
 
-/// What a [`Template`] is filled with.
+/// The inputs of a [`Template`].
 pub(super) struct Draw {
-    /// Counts the requests: of one client where they are measured, else all.
+    /// The request index: per client when measuring, global when loading.
     pub(super) number: usize,
-    /// Who sends it.
+    /// The index of the sending client.
     pub(super) client: usize,
     pub(super) size: Size,
     pub(super) value: String,
@@ -63,7 +63,7 @@ pub(super) struct Draw {
 pub(super) struct Size {
     /// Number of keys, fields and members.
     pub(super) keys: usize,
-    /// Bytes of a value.
+    /// Value size in bytes.
     pub(super) value: usize,
     /// Connections that send requests.
     pub(super) clients: usize,
@@ -71,9 +71,9 @@ pub(super) struct Size {
 
 /// Requests are encoded beforehand up to this many bytes and repeat after that.
 const ENCODED_MAX: usize = 96 << 20;
-/// Requests that are encoded whatever their length: more than a pipeline holds.
+/// Minimum number of encoded requests; larger than any pipeline.
 const ENCODED_MIN: usize = 128;
-/// Requests that are sent before their replies are read when data is filled in.
+/// Pipeline depth for loading a dataset.
 const FILL_PIPELINE: usize = 512;
 
 impl Draw {
@@ -87,19 +87,19 @@ impl Draw {
         }
     }
 
-    /// The number of a random key.
+    /// Returns a random key index.
     pub(super) fn any(&mut self) -> usize {
         self.rng.below(self.size.keys)
     }
 }
 
 impl Case {
-    /// Names of those that are measured unless others are named, with commas.
+    /// Returns the comma-separated names of the default cases.
     pub fn basic_names() -> String {
         BASIC.map(|case| case.name).join(",")
     }
 
-    /// Requests with random keys.
+    /// Encodes requests with random keys.
     pub(super) fn requests(self, size: Size, seed: u64) -> Requests {
         let mut draw = Draw::new(size, seed);
         let mut one = Vec::new();
@@ -113,7 +113,7 @@ impl Case {
         })
     }
 
-    /// Replaces all keys by the data that the requests work on.
+    /// Flushes the server and loads the case's dataset.
     pub(super) fn prepare(self, client: &mut Client, size: Size) -> Result<(), Failure> {
         client.call(&["FLUSHALL", "SYNC"])?;
         let mut draw = Draw::new(size, size.keys as u64);
@@ -133,14 +133,14 @@ impl FromStr for Case {
     }
 }
 
-/// Encodes what a [`Template`] has written.
+/// Encodes the output of a [`Template`] as RESP.
 pub(super) fn encode_lines(lines: &str, out: &mut Vec<u8>) {
     for line in lines.lines() {
         encode_request(&line.split(' ').collect::<Vec<_>>(), out);
     }
 }
 
-/// Sends `count` requests that `encode` writes, many at a time, and refuses errors.
+/// Pipelines `count` requests produced by `encode`. Fails on an error reply.
 pub(super) fn fill(
     client: &mut Client,
     count: usize,
@@ -165,7 +165,7 @@ pub(super) fn fill(
     Ok(())
 }
 
-/// A value of `size` bytes that no server takes for a number.
+/// Returns a non-numeric value of `size` bytes.
 pub(super) fn value(size: usize) -> Vec<u8> {
     (0..size)
         .map(|i| b"xyzabcdefghijklmnopqrstuvw"[i % 26])

@@ -1,11 +1,11 @@
-//! The commands that are measured, and the data that they need.
+//! The benchmarked commands and their datasets.
 
 use std::sync::LazyLock;
 
 use super::case::{Case, Data, Draw, Template, Wear};
 use super::load::ReplyForm;
 
-/// Those that every peer has.
+/// The default cases, which every server supports.
 pub(super) const BASIC: [Case; 8] = [
     case("ping", NOTHING, STATUS, |_| "PING".into()),
     case("set", STRINGS, STATUS, |draw| set(draw.any(), draw)).with_value(),
@@ -32,7 +32,7 @@ pub(super) const BASIC: [Case; 8] = [
     .with_value(),
 ];
 
-/// Those that are measured when they are named.
+/// Cases that run only when selected by name.
 pub(super) const OTHERS: &[Case] = &[
     case("evalsha", SCRIPTS, BULK, |draw| {
         format!("EVALSHA {} 1 key:{:012}", DIGESTS[0], draw.any())
@@ -72,7 +72,7 @@ pub(super) const OTHERS: &[Case] = &[
         format!("PFCOUNT{}", repeated(10, |key| format!(" hll:{key}")))
     }),
     case("geoadd", PLACES, INTEGER, |draw| geoadd(draw.any(), draw)),
-    // Of a million places about 190 are within the radius.
+    // About 190 of a million locations are within the radius.
     case("geosearch", PLACES, array(1 + 100 * 2), |draw| {
         let centre = format!("{} {}", degrees(11, 8, draw), degrees(11, 8, draw));
         format!("GEOSEARCH places FROMLONLAT {centre} BYRADIUS 8.5 km ASC COUNT 100")
@@ -102,7 +102,7 @@ const GROUPS: Data = data("groups", |keys| keys, group_or_entry);
 const BITMAPS: Data = data("bitmaps", |_| 2, bitmap);
 const SKETCHES: Data = data("sketches", |keys| keys, pfadd);
 
-/// A script of one call, and a rate limiter of five. Tabs stand for blanks, which would end the argument.
+/// A script with one call and a rate limiter with five. Tabs replace spaces, which would split the argument.
 const SOURCES: [&str; 2] = [
     "return\tredis.call('GET',KEYS[1])",
     "local\tn=redis.call('HINCRBY',KEYS[1],'n',1);\
@@ -117,7 +117,7 @@ static DIGESTS: LazyLock<[String; 2]> =
 const STATUS: ReplyForm = reply(b'+', 1);
 const INTEGER: ReplyForm = reply(b':', 1);
 const BULK: ReplyForm = reply(b'$', 2);
-/// Lines of a stream's entry with two fields.
+/// RESP lines in a stream entry with two fields.
 const ENTRY_LINES: usize = 12;
 
 const fn reply(first: u8, lines: usize) -> ReplyForm {
@@ -168,7 +168,7 @@ fn set(number: usize, draw: &Draw) -> String {
     format!("SET key:{number:012} {}", draw.value)
 }
 
-/// A hash has ten fields.
+/// Returns the key and field for an index, with ten fields per hash.
 fn field(number: usize) -> (String, String) {
     (
         format!("hash:{:012}", number / 10),
@@ -182,7 +182,7 @@ fn hset(number: usize, draw: &Draw) -> String {
 }
 
 fn zadd(number: usize, draw: &mut Draw) -> String {
-    // Nine digits without zeros in front: requests of equal length.
+    // Always nine digits, so that requests have equal length.
     let score = 100_000_000 + draw.rng.below(900_000_000);
     format!("ZADD myzset {score} element:{number:012}")
 }
@@ -206,7 +206,7 @@ fn xadd(stream: &str, number: usize, draw: &mut Draw) -> String {
     format!("XADD {stream} {} {}", entry_id(number), two_fields(draw))
 }
 
-/// A stream with a group for each client.
+/// Loads one stream with a consumer group for each client.
 fn group_or_entry(draw: &mut Draw) -> String {
     let stream = format!("stream:{:04}", draw.number % draw.size.clients);
     match (draw.number / draw.size.clients).checked_sub(1) {
@@ -215,12 +215,12 @@ fn group_or_entry(draw: &mut Draw) -> String {
     }
 }
 
-/// Of 1 MiB.
+/// Creates a 1 MiB bitmap.
 fn bitmap(draw: &mut Draw) -> String {
     format!("SET bits:{} {}", draw.number, "almandin".repeat(1 << 17))
 }
 
-/// An offset of seven digits within a bitmap.
+/// Returns a random seven-digit bit offset.
 fn bit(draw: &mut Draw) -> usize {
     1_000_000 + draw.rng.below(7_000_000)
 }

@@ -1,4 +1,4 @@
-//! The servers of a run.
+//! The servers compared in a benchmark run.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -8,19 +8,19 @@ use super::load::{UNIX_SOCKET, Way};
 use crate::process::{Running, Server, Start, wait_until};
 use crate::sys;
 
-/// How long a cluster of one node may take to serve.
+/// Time allowed for a single-node cluster to become ready.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A server that takes part: `name=program argument...`.
+/// A server to benchmark, parsed from `name=program argument...`.
 #[derive(Debug, Clone)]
 pub struct Contender {
-    /// Its name in tables.
+    /// The name shown in tables.
     pub name: String,
     pub(super) start: Start,
 }
 
 impl Contender {
-    /// Our node and the peers that are known to this machine.
+    /// Returns Almandine and the reference servers installed on this host.
     pub fn known() -> Vec<Contender> {
         let peers = [
             ("redis-7.0", Server::redis()),
@@ -43,7 +43,7 @@ impl Contender {
         }
     }
 
-    /// The same server, which can be reached in this way as well.
+    /// Makes the server also listen on `transport`.
     pub fn reached_by(mut self, way: Way) -> Contender {
         if way == Way::Unix {
             self.start = self.start.args(["--unixsocket", UNIX_SOCKET]);
@@ -51,7 +51,7 @@ impl Contender {
         self
     }
 
-    /// Whether this is our node, or another build of it.
+    /// Returns whether this is a build of Almandine.
     pub fn is_ours(&self) -> bool {
         self.name.starts_with("almandine")
     }
@@ -77,12 +77,12 @@ impl FromStr for Contender {
     }
 }
 
-/// Which CPUs server and load generator run on; `None` leaves it to the system.
+/// The CPUs for the servers and the load generator. `None` disables pinning.
 #[derive(Debug, Clone, Copy)]
 pub struct Pinning {
-    /// Of the servers.
+    /// The CPU for the servers.
     pub server: Option<usize>,
-    /// Of the load generator.
+    /// The CPU for the load generator.
     pub client: Option<usize>,
 }
 
@@ -91,7 +91,7 @@ pub struct Field {
     pub(super) runners: Vec<Runner>,
 }
 
-/// A contender that runs.
+/// A running server.
 pub(super) struct Runner {
     pub(super) name: String,
     pub(super) is_ours: bool,
@@ -99,7 +99,7 @@ pub(super) struct Runner {
 }
 
 impl Field {
-    /// Starts all contenders and pins the calling thread.
+    /// Starts all servers and pins the calling thread.
     pub fn start(contenders: &[Contender], pinning: Pinning) -> Result<Field, Failure> {
         let mut runners = Vec::new();
         for contender in contenders {
@@ -119,7 +119,7 @@ impl Field {
     }
 }
 
-/// A node of a cluster gets all slots: what it does for its own is compared with a node that stands alone.
+/// Assigns all slots to a cluster-mode node, so that it can be compared with a standalone one.
 fn give_slots(server: &Running) -> Result<(), Failure> {
     let mut client = server.client();
     let mut says = |line: &str| -> Result<String, Failure> {

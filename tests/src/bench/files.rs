@@ -1,4 +1,4 @@
-//! What a snapshot costs others, how long a start from files takes, and a full copy to a replica.
+//! Measures latency during a snapshot, startup time from RDB and AOF, and full resync time.
 
 use std::time::{Duration, Instant};
 
@@ -11,13 +11,13 @@ use crate::process::{Directory, Running, wait_until};
 use crate::resp::{Client, encode_request, info_field};
 use crate::sys;
 
-/// How long a snapshot, a start or a copy may take.
+/// Time allowed for a snapshot, a startup or a full resync.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Between two looks at a server that saves.
+/// How often a saving server is polled.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// BGSAVE of `plan.keys` and `plan.others` keys under load, medians over the rounds; then a start from that file, and one from an
-/// append-only file of `plan.others` keys.
+/// Measures BGSAVE of `plan.keys + plan.extra_keys` keys under load (medians over the rounds), startup from that RDB
+/// file, and startup from an AOF with `plan.extra_keys` keys.
 pub fn run(
     contenders: &[Contender],
     pinning: Pinning,
@@ -53,7 +53,7 @@ pub fn run(
         server.kill();
         drop(server);
         let from_log = time_of_start(|| start.run(), plan.others)?;
-        // What a round takes is there for the next one.
+        // Use the maximum, because later rounds reuse memory allocated by earlier ones.
         let extra = rounds.iter().map(|round| round.extra).fold(0.0, f64::max);
         let middle = |figure: fn(&Saving) -> f64| median(rounds.iter().map(figure));
         let micros = |figure: fn(&Saving) -> f64| format!("{:.0}", middle(figure) / 1e3);
@@ -73,7 +73,7 @@ pub fn run(
     Ok(table.text())
 }
 
-/// A full copy of `keys` values of `value_bytes` bytes from one server to another of the same kind.
+/// Measures a full resync of `keys` values of `value_bytes` bytes between two servers of the same kind.
 pub fn copy(
     contenders: &[Contender],
     pinning: Pinning,
@@ -134,16 +134,16 @@ fn fill_in(
 }
 
 struct Saving {
-    /// Nanoseconds, the 99th percentile.
+    /// The p99 latency before the save, in nanoseconds.
     at_rest: u64,
     meanwhile: u64,
     longest: u64,
     took: Duration,
-    /// Of the memory before.
+    /// As a fraction of the RSS before the save.
     extra: f64,
 }
 
-/// All rounds on the same keys.
+/// Loads the keys once and measures one save per round.
 fn saves(server: &Running, plan: &latency::Plan) -> Result<Vec<Saving>, Failure> {
     let mut client = server.client();
     fill_in(&mut client, "key", plan.keys, 16)?;
@@ -163,7 +163,7 @@ fn save(server: &Running, plan: &latency::Plan) -> Result<Saving, Failure> {
     let mut look = Look::new(server, client);
     let meanwhile = probe(server, &brief, || look.goes_on())?.all;
     let took = look.took.ok_or("the snapshot does not end")?;
-    // What a child has copied is not the parent's.
+    // Copy-on-write pages of a forked child do not show in the parent's RSS.
     let info = look.client.call(&["INFO", "persistence"])?.text();
     let copied = info.and_then(|info| field(&info, "rdb_last_cow_size"));
     let extra = look.peak.saturating_sub(before).max(copied.unwrap_or(0));
@@ -176,16 +176,14 @@ fn save(server: &Running, plan: &latency::Plan) -> Result<Saving, Failure> {
     })
 }
 
-/// Looks at a server that saves, and never waits for it: the requests that are due meanwhile would be late by the look.
+/// Polls a saving server without blocking, which would delay the measured requests.
 struct Look<'a> {
     server: &'a Running,
     client: Client,
     began: Instant,
-    /// When it was asked last, ...
     asked: Instant,
-    /// ... and whether the answer is still to come.
     is_awaited: bool,
-    /// The most memory that was seen, bytes.
+    /// Peak RSS in bytes.
     peak: u64,
     took: Option<Duration>,
 }
@@ -204,7 +202,7 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// False once the snapshot is there, or does not come.
+    /// Returns `false` once the snapshot has completed or timed out.
     fn goes_on(&mut self) -> Result<bool, Failure> {
         if self.is_awaited {
             if let Some(answer) = self.client.receive_now()? {
@@ -227,7 +225,7 @@ fn field(info: &str, name: &str) -> Option<u64> {
     info_field(info, name)?.parse().ok()
 }
 
-/// From the start of the program to its first PONG, with all keys there.
+/// Measures the time from process start to the first PONG, and checks the key count.
 fn time_of_start<E: Into<Failure>>(
     run: impl FnOnce() -> Result<Running, E>,
     keys: usize,

@@ -1,6 +1,7 @@
-//! Percentiles of latency at a given rate. The time runs from the moment when a request was due, not when it could be
-//! sent, so a server that stops for a while is charged for all requests that it made wait. What other processes made wait is
-//! told apart, by what `witness.rs` sees.
+//! Latency percentiles at a fixed request rate.
+//!
+//! Latency is measured from the scheduled send time, which avoids coordinated omission. Requests delayed by other
+//! processes are identified by `noise.rs`.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
@@ -22,40 +23,39 @@ use crate::process::Running;
 use crate::resp::{Client, encode_request};
 use crate::sys::{Interest, Poll};
 
-/// What is measured.
+/// Benchmark settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Connections.
+    /// Number of connections.
     pub clients: usize,
     /// Requests per second, over all connections.
     pub rate: usize,
-    /// How long each situation is measured.
+    /// How long each scenario is measured.
     pub time: Duration,
     /// Keys that the measured requests read and write.
     pub keys: usize,
-    /// Keys that expire, or that are added, meanwhile.
+    /// Keys that expire or are inserted during the measurement.
     pub others: usize,
-    /// How often each situation is measured on each server, in turn.
+    /// Measurements per scenario and server.
     pub rounds: usize,
-    /// Of the random keys.
+    /// Seed for the random keys.
     pub seed: u64,
 }
 
-/// What the servers are in while they are measured.
+/// The background activity during a measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Situation {
     /// Nothing else happens.
     Rest,
-    /// All other keys expire within the first half of the time.
+    /// All extra keys expire in the first half of the run.
     Expiry,
-    /// The same for as many fields, a thousand to a hash.
+    /// Like `Expiry`, but for hash fields, with 1000 per hash.
     Fields,
     /// Another connection adds keys.
     Growth,
 }
 
 impl Situation {
-    /// All of them.
     const ALL: [Situation; 4] = [
         Situation::Rest,
         Situation::Expiry,
@@ -63,7 +63,7 @@ impl Situation {
         Situation::Growth,
     ];
 
-    /// Its name in tables and flags.
+    /// Returns the name used in tables and flags.
     pub fn name(self) -> &'static str {
         match self {
             Situation::Rest => "rest",
@@ -83,7 +83,7 @@ impl FromStr for Situation {
     }
 }
 
-/// Runs these situations on each server; the result is a table of microseconds, medians over the rounds.
+/// Runs the scenarios on each server. Returns a table of medians over the rounds, in microseconds.
 pub fn run(
     field: &Field,
     plan: &Plan,
@@ -142,7 +142,7 @@ pub fn run(
     Ok(table.text())
 }
 
-/// One round, with a new keyspace.
+/// Measures one round on a fresh keyspace.
 fn measure(situation: Situation, runner: &Runner, plan: &Plan) -> Result<Measured, Failure> {
     let mut client = runner.server.client();
     client.call(&["FLUSHALL"])?;
@@ -161,16 +161,16 @@ struct Measured {
     note: String,
 }
 
-/// What requests took, nanoseconds.
+/// Request latencies in nanoseconds.
 pub(super) struct Times {
     pub(super) all: Histogram<u64>,
-    /// Of those that no other process of the machine made wait.
+    /// Only requests that no other process delayed.
     pub(super) undisturbed: Histogram<u64>,
-    /// All of them, as they were answered.
+    /// All latencies, in reply order.
     in_order: Vec<u64>,
 }
 
-/// Requests that one p99 of [`Times::typical_p99`] is taken of.
+/// Requests per window in [`Latencies::typical_p99`].
 const WINDOW: usize = 500;
 
 impl Times {
@@ -182,8 +182,8 @@ impl Times {
         })
     }
 
-    /// The median of the p99 of short windows in the first half of the time, in which keys expire. A host that takes the processor
-    /// away for more than a hundredth of the time decides the p99 of all, and leaves most windows alone.
+    /// Returns the median p99 of short windows in the first half of the run, when keys expire. More than 1% of CPU
+    /// steal dominates the overall p99 but leaves most windows unaffected.
     fn typical_p99(&self) -> u64 {
         let windows = self.in_order[..self.in_order.len() / 2].chunks_exact(WINDOW);
         let p99 = |window: &[u64]| *window.to_vec().select_nth_unstable(WINDOW * 99 / 100).1 as f64;
@@ -203,7 +203,7 @@ fn at_rest(runner: &Runner, plan: &Plan) -> Result<Measured, Failure> {
     Ok(Measured { times, note })
 }
 
-/// All the other keys, or fields, expire within the first half of the time.
+/// Measures while all extra keys or fields expire in the first half of the run.
 fn expiring(
     situation: Situation,
     runner: &Runner,
@@ -215,7 +215,7 @@ fn expiring(
         Situation::Fields => encode_lines(&format!("HSET h{} f{number} value", number / 1000), out),
         _ => set(out, "other", number),
     })?;
-    // Giving them their time takes up to twice as long as making them did.
+    // Setting the TTLs takes up to twice as long as creating the keys.
     let begin = SystemTime::now() + start.elapsed().mul_f64(2.5) + Duration::from_secs(1);
     let begin_ms = begin.duration_since(UNIX_EPOCH)?.as_millis() as u64;
     let spread_ms = (plan.time / 2).as_millis() as usize;
@@ -236,8 +236,8 @@ fn expiring(
     Ok(Measured { times, note })
 }
 
-/// A connection of its own adds keys, [`BATCH`] at a time, until all are there. The thread that measures drives it: another
-/// one would take its processor away, the more the faster the server answers.
+/// Measures while a separate connection inserts keys, [`BATCH`] at a time. The measuring thread drives it, because a
+/// second thread would compete for the CPU and penalize faster servers.
 fn growing(runner: &Runner, plan: &Plan) -> Result<Measured, Failure> {
     let start = Instant::now();
     let mut grower = Grower::connect(runner.server.address(), plan)?;
@@ -250,20 +250,19 @@ fn growing(runner: &Runner, plan: &Plan) -> Result<Measured, Failure> {
     Ok(Measured { times, note })
 }
 
-/// Keys that are added together.
+/// Keys inserted per batch.
 const BATCH: usize = 16;
-/// Keys that are added a second.
 const GROWTH: usize = 150_000;
-/// What each is answered.
+/// The reply to each SET.
 const OK: &[u8] = b"+OK\r\n";
 
-/// See [`growing`].
+/// The background writer of [`measure_growth`].
 struct Grower {
     stream: TcpStream,
     begun: Instant,
     added: usize,
     all: usize,
-    /// Bytes of answers that have not come.
+    /// Reply bytes not yet received.
     missing: usize,
     requests: Vec<u8>,
 }
@@ -283,7 +282,7 @@ impl Grower {
         })
     }
 
-    /// Sends the next keys if it is time for them; false when all are there.
+    /// Sends the next batch if it is due. Returns `false` once all keys are inserted.
     fn go_on(&mut self) -> Result<bool, Failure> {
         if self.missing > 0 {
             let mut answers = [0; BATCH * OK.len()];
@@ -318,7 +317,8 @@ fn set(out: &mut Vec<u8>, prefix: &str, number: usize) {
     encode_request(&[b"SET", key.as_bytes(), &value(16)], out);
 }
 
-/// Half GET, half SET at the rate of `plan`, for its time and then as long as `goes_on`, which is asked all the time, says.
+/// Sends half GETs and half SETs at `plan.rate`, for at least `plan.time` and until `keep_running` returns `false`. The
+/// callback runs on every iteration.
 pub(super) fn probe(
     server: &Running,
     plan: &Plan,
@@ -342,14 +342,14 @@ pub(super) fn probe(
     }
 }
 
-/// What comes later than this may have been disturbed.
+/// Latencies above this are checked for interference.
 const LATE: Duration = Duration::from_micros(250);
 
 struct Prober {
     poll: Poll,
     connections: Vec<(TcpStream, Option<Instant>)>,
     idle: Vec<usize>,
-    /// When the requests were due that no connection was free for.
+    /// Scheduled send times of requests waiting for a free connection.
     waiting: VecDeque<Instant>,
     ready: Vec<usize>,
     request: Vec<u8>,
@@ -357,9 +357,9 @@ struct Prober {
     keys: usize,
     times: Times,
     witness: Witness,
-    /// Calls of the system since the witness was asked.
+    /// System calls since the last noise check.
     calls: u32,
-    /// Requests that were due before are disturbed.
+    /// Requests scheduled before this time count as disturbed.
     disturbed: Instant,
 }
 
@@ -422,7 +422,7 @@ impl Prober {
             match stream.read(&mut buffer) {
                 Ok(0) => return Err("the server closed a connection".into()),
                 Ok(_) if buffer[0] == b'-' => return Err("an error reply".into()),
-                // Replies are short: they come whole.
+                // Replies are short enough to arrive in one read.
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => continue,
                 Err(error) => return Err(error.into()),
@@ -441,16 +441,16 @@ impl Prober {
         Ok(())
     }
 
-    /// Asks the witness, before the replies of these connections are taken.
+    /// Checks for interference before the replies on `ready` are read.
     fn look(&mut self, ready: &[usize]) -> Result<(), Failure> {
         let mut due = ready.iter().filter_map(|at| self.connections[*at].1);
         let is_late = due.any(|since| since.elapsed() > LATE);
-        // One of the poll, one of who drives the server on.
+        // One call for the poll and one for the `keep_running` callback.
         let calls = mem::take(&mut self.calls) + 2;
         if self.witness.was_disturbed(is_late, calls)? {
             self.disturbed = Instant::now();
         }
-        // It lasts until nobody waits: whoever came meanwhile waited behind those.
+        // The disturbance lasts until the queue drains, because later requests wait behind the delayed ones.
         let sent = self.connections.iter().filter_map(|(_, since)| *since);
         let mut waiting = sent.chain(self.waiting.front().copied());
         if waiting.any(|since| since <= self.disturbed) {

@@ -1,4 +1,5 @@
-//! A load generator: one thread, many connections, requests encoded beforehand, replies counted and not decoded.
+//! A single-threaded load generator with many connections. Requests are pre-encoded, and replies are counted without
+//! decoding.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -12,19 +13,19 @@ use super::Failure;
 use crate::process::Running;
 use crate::sys::{self, Interest, Poll};
 
-/// Requests of equal length one after the other, and what their replies look like.
+/// Concatenated requests of equal length, and the shape of their replies.
 pub(super) struct Requests {
     bytes: Vec<u8>,
     count: usize,
     reply: ReplyForm,
-    /// If not, a load has no warm-up, and ends when a connection has sent its share.
+    /// If false, there is no warm-up and the run stops when a connection has sent its share.
     may_repeat: bool,
 }
 
-/// What every reply to a [`Requests`] looks like.
+/// The shape shared by all replies to a [`Requests`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReplyForm {
-    /// Its first byte.
+    /// The RESP type byte.
     pub(super) first: u8,
     /// How many lines a reply has.
     pub(super) lines: usize,
@@ -66,26 +67,26 @@ impl Requests {
 /// How the load is applied.
 #[derive(Debug, Clone, Copy)]
 pub struct Load {
-    /// Connections.
+    /// Number of connections.
     pub clients: usize,
     /// Requests that a connection sends before it awaits their replies.
     pub pipeline: usize,
-    /// Time before measuring begins.
+    /// Duration of the warm-up.
     pub warm_up: Duration,
-    /// Time that is measured.
+    /// Duration of the measurement.
     pub measured: Duration,
 }
 
 /// How the server is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
-    /// By TCP over the loopback interface.
+    /// TCP over loopback.
     Tcp,
-    /// By the unix socket in its directory.
+    /// A Unix socket in the server's directory.
     Unix,
 }
 
-/// The name of the socket that servers have for [`Way::Unix`].
+/// The socket file name for [`Transport::Unix`].
 pub(super) const UNIX_SOCKET: &str = "bench.sock";
 
 impl Way {
@@ -97,9 +98,9 @@ impl Way {
                 stream
             }
             Way::Unix => {
-                // The path of the directory itself may be longer than addresses can be.
+                // The real directory path may exceed the length limit of a socket address.
                 let path = format!("/proc/{}/cwd/{UNIX_SOCKET}", server.pid());
-                // To read and to write is the same for all streams.
+                // `TcpStream` can read and write any stream socket.
                 TcpStream::from(OwnedFd::from(UnixStream::connect(path)?))
             }
         };
@@ -108,29 +109,29 @@ impl Way {
     }
 }
 
-/// What a load showed.
+/// The result of one measurement.
 #[derive(Debug, Clone)]
 pub(super) struct Sample {
     pub(super) requests: u64,
     pub(super) elapsed: Duration,
     /// CPU time of the server.
     pub(super) server_cpu: Duration,
-    /// From each batch to its last reply, nanoseconds.
+    /// Time from sending each batch to its last reply, in nanoseconds.
     pub(super) waits: Histogram<u64>,
 }
 
 impl Sample {
-    /// Requests a second.
+    /// Returns requests per second.
     pub(super) fn rate(&self) -> f64 {
         self.requests as f64 / self.elapsed.as_secs_f64()
     }
 
-    /// Microseconds of the server's CPU time.
+    /// Returns the server's CPU time per request, in microseconds.
     pub(super) fn cpu_per_request(&self) -> f64 {
         self.server_cpu.as_secs_f64() * 1e6 / self.requests as f64
     }
 
-    /// Microseconds that so many of a hundred batches had to wait at most.
+    /// Returns a percentile of batch latency, in microseconds.
     pub(super) fn percentile(&self, percent: f64) -> f64 {
         self.waits.value_at_percentile(percent) as f64 / 1e3
     }
@@ -174,7 +175,7 @@ struct Mark {
     server_cpu: Duration,
 }
 
-/// How long replies that are still due may take in the end.
+/// Time allowed for outstanding replies at the end of a run.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 const READ_SIZE: usize = 256 * 1024;
 
@@ -187,7 +188,7 @@ struct Generator<'a> {
     ready: Vec<usize>,
     /// Replies received.
     done: u64,
-    /// See [`Sample::waits`].
+    /// See [`Sample::latencies`].
     waits: Histogram<u64>,
     draining: bool,
 }
@@ -196,12 +197,11 @@ struct Connection {
     stream: TcpStream,
     /// Number of the next request.
     next: usize,
-    /// Bytes of the requests that the socket has not taken yet.
+    /// The range of request bytes not yet written to the socket.
     unsent: (usize, usize),
-    /// Lines that the replies to the last batch still have.
+    /// Reply lines still expected for the current batch.
     lines_due: usize,
     waits_for_room: bool,
-    /// When the last batch was begun.
     begun: Instant,
 }
 

@@ -6,7 +6,7 @@ use super::field::{Contender, Field, Pinning, Runner};
 use super::table::Table;
 use crate::resp::{Client, encode_request};
 
-/// What is filled in: (name, the request of number i).
+/// A dataset's name and a function that encodes its i-th request.
 type Data = (&'static str, fn(&mut Vec<u8>, usize));
 
 const DATA: [Data; 8] = [
@@ -28,8 +28,8 @@ const DATA: [Data; 8] = [
     ),
 ];
 
-/// Fills `count` of each kind into each server, started anew each time: what a server keeps after a flush would hide what
-/// it takes. The result is a table of bytes for each.
+/// Loads `count` items of each dataset into each server and returns a table of bytes per item. Servers are restarted
+/// each time, because memory retained after a flush would hide the growth.
 pub fn run(
     contenders: &[Contender],
     pinning: Pinning,

@@ -1,24 +1,24 @@
-//! Benches: our node beside its peers, on this machine, in one run.
+//! Benchmarks that compare Almandine with other servers on the same host, in the same run.
 //!
 //! ```text
-//!   load.rs        a load generator: one thread, many connections, requests encoded beforehand
-//!   case.rs        how requests are made, and data filled in
-//!   cases.rs       the commands that are measured, and the data that they need
-//!   field.rs       the servers of a run, started and pinned
-//!   throughput.rs  requests/s and CPU time per request
-//!   wall.rs        requests/s and waits of clients who wait for every reply
-//!   latency.rs     percentiles at a given rate: at rest, while keys expire, while the table grows
-//!   memory.rs      bytes per key
-//!   slow.rs        commands that take long, and what others feel of them
-//!   files.rs       snapshots under load, starts from files, full copies
-//!   replicated.rs  writes to a primary with two replicas, and how fresh those are
-//!   vectors.rs     searches in vector sets: time, and what they find
-//!   witness.rs     what others of the machine take from a measurement
-//!   table.rs       figures for people
+//!   load.rs         load generator: one thread, many connections, pre-encoded requests
+//!   case.rs         request generation and dataset loading
+//!   cases.rs        the benchmarked commands and their datasets
+//!   servers.rs      starts the servers and pins them to CPUs
+//!   throughput.rs   requests/s and CPU time per request
+//!   wall.rs         wall-clock throughput and latency without pipelining
+//!   latency.rs      percentiles at a fixed rate: idle, during expiry, during table growth
+//!   memory.rs       bytes per key
+//!   slow.rs         slow commands and their effect on other clients
+//!   files.rs        snapshots under load, startup from RDB and AOF, full resyncs
+//!   replicated.rs   write throughput and replica staleness with two replicas
+//!   vectors.rs      latency and recall of vector set searches
+//!   noise.rs        detects interference from other processes
+//!   table.rs        result tables
 //! ```
 //!
-//! CPU time of the server per request is the figure to compare: it does not depend on how fast the load generator is, or
-//! on what else the machine does. Each round measures every server before the next round begins, and medians are shown.
+//! Server CPU time per request is the main metric, because it depends neither on the speed of the load generator nor on
+//! other load on the host. Each round measures every server, and the tables show medians over the rounds.
 
 mod case;
 mod cases;
@@ -39,5 +39,5 @@ pub use case::Case;
 pub use field::{Contender, Field, Pinning};
 pub use load::Way;
 
-/// Why a bench gave up, for people.
+/// An error that aborts a benchmark.
 pub type Failure = Box<dyn std::error::Error>;

@@ -18,7 +18,7 @@ const AOF: [&str; 4] = ["--appendonly", "yes", "--save", ""];
 /// Clients and pipeline depth of each row.
 const LOADS: [(usize, usize); 3] = [(1, 1), (50, 1), (50, 16)];
 const KEYS: usize = 100_000;
-/// Reads on a replica right after a write.
+/// Number of read-after-write checks on a replica.
 const READS: usize = 2000;
 
 enum Servers {
@@ -73,7 +73,7 @@ impl Deployment {
             .ok_or_else(|| format!("{}: the replicas do not sync", contender.name).into())
     }
 
-    /// The primary is first.
+    /// Returns the servers, primary first.
     fn servers(&self) -> Vec<&Running> {
         let mut servers: Vec<&Running> = match &self.servers {
             Servers::Group(group) => (0..3).map(|it| group.node(it)).collect(),
@@ -83,7 +83,7 @@ impl Deployment {
         servers
     }
 
-    /// SETs per second, and the CPU time of all three servers for one, in microseconds.
+    /// Returns SETs per second and the CPU time per SET over all three servers, in microseconds.
     fn measure(
         &self,
         (clients, pipeline): (usize, usize),
@@ -128,7 +128,7 @@ impl Deployment {
         ))
     }
 
-    /// The percentage of reads on a replica that miss the write just before.
+    /// Returns the percentage of replica reads that miss the preceding write.
     fn stale_percent(&self) -> Result<f64, Failure> {
         let servers = self.servers();
         let (mut writer, mut reader, mut stale) = (servers[0].client(), servers[2].client(), 0);
@@ -145,10 +145,10 @@ fn info(server: &Running) -> String {
     reply.ok().and_then(|it| it.text()).unwrap_or_default()
 }
 
-/// Measures every contender in both modes, in turns; returns a table of medians.
+/// Measures every server in both modes, interleaved, and returns a table of medians.
 ///
 /// # Errors
-/// A server has failed.
+/// Fails if a server fails.
 pub fn run(contenders: &[Contender], rounds: usize, time: Duration) -> Result<String, Failure> {
     let modes = ["async", "durable"].into_iter();
     let all = modes.flat_map(|mode| contenders.iter().map(move |it| Deployment::start(it, mode)));

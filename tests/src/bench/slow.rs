@@ -1,4 +1,4 @@
-//! Commands that take long, and what another client feels of them.
+//! Measures slow commands and their effect on another client's latency.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use crate::resp::{Client, ClientError, encode_request};
 /// How long one command may take.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// Runs slow commands on `keys` keys and on a value of `value_bytes`; the result is a table of milliseconds.
+/// Runs slow commands on `keys` keys and a value of `value_bytes` bytes. Returns a table in milliseconds.
 pub fn run(
     field: &Field,
     keys: usize,
@@ -67,7 +67,7 @@ fn measure(runner: &Runner, keys: usize, value_bytes: usize) -> Result<Vec<Figur
     Ok(figures)
 }
 
-/// The time that a command takes, and the longest that a PING of another client takes meanwhile and just after.
+/// Returns the command's duration and another client's maximum PING latency during and just after it.
 fn watched(
     runner: &Runner,
     client: &mut Client,
@@ -102,8 +102,8 @@ fn watched(
     })
 }
 
-/// The watcher may share its processor with the sender: a call that sends a hundred megabytes would let it wait for as long as
-/// the server is fast enough to take them all.
+/// Sends `request` in chunks. The watcher may share a CPU with the sender, so a single huge write could starve it for
+/// as long as the server keeps reading.
 fn send_in_pieces(client: &mut Client, request: &[u8]) -> Result<(), ClientError> {
     const PIECE: usize = 64 * 1024;
     let mut pieces = request.chunks(PIECE);

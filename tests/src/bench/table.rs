@@ -1,4 +1,4 @@
-//! Figures for people: Markdown tables.
+//! Markdown tables for benchmark results.
 
 /// A table that is built row by row.
 pub(super) struct Table {
@@ -18,7 +18,7 @@ impl Table {
         self.rows.push(cells.into_iter().map(Into::into).collect());
     }
 
-    /// The table with columns that stand below each other.
+    /// Renders the table with aligned columns.
     pub(super) fn text(&self) -> String {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {
@@ -37,7 +37,7 @@ impl Table {
     }
 }
 
-/// The middle of `values`; of none, not a number.
+/// Returns the median, or NaN if `values` is empty.
 pub(super) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);
@@ -48,7 +48,7 @@ pub(super) fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     }
 }
 
-/// A ratio with two digits.
+/// Formats a ratio with two decimals.
 pub(super) fn ratio(value: f64) -> String {
     match value.is_nan() {
         true => "-".to_owned(),
@@ -56,7 +56,7 @@ pub(super) fn ratio(value: f64) -> String {
     }
 }
 
-/// A number of requests per second.
+/// Formats a request rate with a `k` or `M` suffix.
 pub(super) fn per_second(value: f64) -> String {
     match value {
         v if v >= 1e6 => format!("{:.2}M", v / 1e6),

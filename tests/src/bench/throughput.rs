@@ -7,26 +7,26 @@ pub use super::load::Load;
 use super::load::{Requests, Sample, Way, apply};
 use super::table::{Table, median, per_second, ratio};
 
-/// What is measured.
+/// Benchmark settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Commands.
+    /// The commands to measure.
     pub cases: Vec<Case>,
-    /// Requests per batch; several are measured one after the other.
+    /// The pipeline depths to measure.
     pub pipelines: Vec<usize>,
-    /// Bytes of a value.
+    /// Value sizes in bytes.
     pub value_sizes: Vec<usize>,
     /// Number of keys.
     pub keys: usize,
-    /// How often each figure is taken.
+    /// Samples per measurement.
     pub rounds: usize,
-    /// Clients and times; the pipeline is that of `pipelines`.
+    /// Client count and durations. `pipelines` overrides its pipeline depth.
     pub load: Load,
-    /// Of the random keys.
+    /// Seed for the random keys.
     pub seed: u64,
 }
 
-/// Runs `plan`; `tell` is given progress, the result is a table.
+/// Runs `plan` and returns the result table.
 pub fn run(field: &Field, plan: &Plan, mut tell: impl FnMut(&str)) -> Result<String, Failure> {
     let mut table = Table::new(heads(field));
     for (turn, value) in plan.value_sizes.iter().enumerate() {
@@ -69,7 +69,7 @@ fn prepare(field: &Field, case: Case, size: Size) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The samples: for each round one of each server.
+/// Returns the samples, indexed by round and then by server.
 fn rounds(
     field: &Field,
     count: usize,
@@ -81,7 +81,7 @@ fn rounds(
     let mut rounds = Vec::new();
     let servers = field.runners.len();
     for round in 0..count {
-        // Every server is the first in turn: what one leaves in the caches, the next one pays for.
+        // Rotate the order, because each server inherits the cache state of the previous one.
         let mut samples = Vec::new();
         for at in (0..servers).map(|place| (place + round) % servers) {
             let runner = &field.runners[at];
@@ -141,7 +141,7 @@ fn row(
     cells
 }
 
-/// Median over the rounds of the CPU time of server `ours` to the smallest of `others`.
+/// Returns the median over the rounds of the CPU time of `ours` divided by the lowest among `peers`.
 fn ratio_to(ours: usize, others: &[usize], rounds: &[Vec<Sample>]) -> f64 {
     median(rounds.iter().filter_map(|round| {
         let best = others.iter().map(|at| round[*at].cpu_per_request());
@@ -158,7 +158,7 @@ fn places(field: &Field, wanted: impl Fn(&Runner) -> bool) -> Vec<usize> {
         .collect()
 }
 
-/// Share of a CPU that the server used, in percent; where the load generator used more, it was the limit.
+/// Returns the server's CPU utilization in percent. If the load generator's was higher, it was the bottleneck.
 fn busy(sample: &Sample) -> f64 {
     sample.server_cpu.as_secs_f64() / sample.elapsed.as_secs_f64() * 100.0
 }

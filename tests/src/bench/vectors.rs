@@ -1,4 +1,4 @@
-//! Searches in vector sets: how long they take, and how many of the nearest vectors they find.
+//! Latency and recall of vector set searches.
 
 use std::time::{Duration, Instant};
 
@@ -12,25 +12,25 @@ use crate::resp::{Client, Value, encode_request};
 
 /// How long one command may take.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Elements that a search is to find.
+/// Results per search.
 const COUNT: usize = 10;
-/// Directions that all vectors are mixtures of: embeddings have fewer of them than components.
+/// Number of basis vectors. Real embeddings have a lower intrinsic dimension than their length.
 const SUBJECTS: usize = 32;
 
-/// What is measured.
+/// Benchmark settings.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
-    /// Elements.
+    /// Number of vectors in the set.
     pub elements: usize,
     /// Components of each vector.
     pub dimensions: usize,
-    /// Searches.
+    /// Number of searches.
     pub searches: usize,
-    /// Of the vectors.
+    /// Seed for the random vectors.
     pub seed: u64,
 }
 
-/// Fills a vector set and searches it; the result is a table. Servers without vector sets are left out.
+/// Fills a vector set, searches it and returns the result table. Skips servers without vector sets.
 pub fn run(field: &Field, plan: &Plan, mut tell: impl FnMut(&str)) -> Result<String, Failure> {
     let heads = ["server", "VADD, µs", "VSIM, µs", "found of the 10 nearest"];
     let mut table = Table::new(heads);
@@ -90,7 +90,7 @@ fn names(reply: Value) -> Result<Vec<Value>, Failure> {
     }
 }
 
-/// Vectors like embeddings, the same for every server.
+/// A deterministic generator of embedding-like vectors.
 struct Vectors {
     rng: Rng,
     subjects: Vec<Vec<f32>>,
@@ -104,7 +104,7 @@ impl Vectors {
         Vectors { rng, subjects }
     }
 
-    /// The next one as `FP32` takes it.
+    /// Returns the next vector in `FP32` encoding.
     fn next(&mut self) -> Vec<u8> {
         let rng = &mut self.rng;
         let mut vector = vec![0.0; self.subjects[0].len()];
@@ -121,7 +121,7 @@ impl Vectors {
     }
 }
 
-/// A number around 0, small ones more often than large ones.
+/// Returns an approximately normally distributed number with mean 0.
 fn bell(rng: &mut Rng) -> f32 {
     let sum: usize = (0..4).map(|_| rng.below(1 << 16)).sum();
     (sum as f32 / 65_536.0 - 2.0) * 1.7

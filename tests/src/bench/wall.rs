@@ -1,5 +1,5 @@
-//! Clients that wait for every reply: requests a second and waits by the clock on the wall. A server that sleeps too long costs
-//! little CPU time, and is seen here.
+//! Wall-clock throughput and latency without pipelining. This catches a server that sleeps too long, which CPU time
+//! would not show.
 
 use std::time::Duration;
 
@@ -9,36 +9,36 @@ use super::field::{Field, Runner};
 use super::load::{Load, Sample, Way, apply};
 use super::table::{Table, median, per_second, ratio};
 
-/// What is measured.
+/// Benchmark settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Commands.
+    /// The commands to measure.
     pub cases: Vec<Case>,
-    /// Numbers of connections; several are measured one after the other.
+    /// The connection counts to measure.
     pub clients: Vec<usize>,
     /// How the servers are reached.
     pub way: Way,
     /// Number of keys.
     pub keys: usize,
-    /// Bytes of a value.
+    /// Value size in bytes.
     pub value: usize,
-    /// How often each figure is taken, the servers in turn.
+    /// Samples per server, interleaved.
     pub rounds: usize,
     /// How long each server is measured in a round.
     pub time: Duration,
-    /// Time before that.
+    /// Warm-up time before each sample.
     pub warm_up: Duration,
-    /// Of the random keys.
+    /// Seed for the random keys.
     pub seed: u64,
 }
 
-/// Our node may fall so far behind `redis-server`: two runs of one server differ by as much.
+/// Minimum throughput relative to `redis-server`. Two runs of one server differ by this much.
 const TOLERANCE: f64 = 0.95;
 
-/// Runs `plan`; `tell` is given progress, the result is a table of medians.
+/// Runs `plan` and returns a table of medians.
 ///
 /// # Errors
-/// A server has failed; or ours is slower than `redis-server`: the table is in the message.
+/// Fails if a server fails, or if Almandine is slower than `redis-server`; the message then includes the table.
 pub fn run(field: &Field, plan: &Plan, mut tell: impl FnMut(&str)) -> Result<String, Failure> {
     let heads = [
         "command",
@@ -74,7 +74,7 @@ pub fn run(field: &Field, plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Str
             let mut samples: Vec<Vec<Sample>> = field.runners.iter().map(|_| Vec::new()).collect();
             for round in 0..plan.rounds {
                 for place in 0..samples.len() {
-                    // Every server is the first in turn.
+                    // Rotate which server runs first.
                     let at = (place + round) % samples.len();
                     let sample = apply(load, &requests, &field.runners[at].server, plan.way);
                     let name = &field.runners[at].name;
@@ -103,7 +103,7 @@ pub fn run(field: &Field, plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Str
 
 struct Row {
     cells: Vec<String>,
-    /// Our node is behind this server, and must not be.
+    /// This server is the baseline, and Almandine is slower than the tolerance allows.
     is_too_slow: bool,
 }
 
@@ -112,7 +112,7 @@ fn rows(field: &Field, samples: &[Vec<Sample>]) -> Vec<Row> {
     let ours = field.runners.iter().position(|runner| runner.is_ours);
     let row = |(at, runner): (usize, &Runner)| {
         let rate = of(at, &Sample::rate);
-        // Round by round: the speed of a shared machine changes more than servers differ.
+        // Compare within each round: a shared host's speed varies more than the servers differ.
         let lead = ours.map(|ours| {
             let rounds = samples[ours].iter().zip(&samples[at]);
             median(rounds.map(|(ours, other)| ours.rate() / other.rate()))

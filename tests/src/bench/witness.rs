@@ -1,9 +1,8 @@
-//! What others of the machine take from a measurement.
+//! Detects when other processes interfere with a measurement.
 //!
-//! On a machine of two processors, whatever else runs has its turn on that of the server or on that of the thread that measures: for
-//! 1 to 4 ms at a time, inside the kernel, where no priority helps, and often enough to be all of p99.9. A server was
-//! disturbed for as long as one of its threads was ready and waited for its processor, and no thread of its own process had
-//! that meanwhile.
+//! On a host with two CPUs, any other work preempts either the server or the measuring thread. It does so for 1 to 4 ms
+//! at a time, inside the kernel where priorities do not help, and often enough to determine p99.9. A server counts as
+//! disturbed while one of its threads is runnable and none of its threads has the CPU.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -14,24 +13,23 @@ use std::time::{Duration, Instant};
 use super::Failure;
 use crate::sys;
 
-/// How often is looked, and what is taken in less is not noticed.
+/// Shorter interruptions than this go unnoticed.
 const EVERY: Duration = Duration::from_micros(250);
-/// What may be taken at once without a disturbance being made of it.
+/// The longest interruption that does not count as a disturbance.
 const TOLERATED: Duration = Duration::from_micros(100);
-/// What a call of this thread takes at the most: a host that takes a processor from its machine is not seen in processor time.
+/// Upper bound for one system call of this thread. Needed because hypervisor steal does not show in CPU time.
 const CALL: Duration = Duration::from_micros(10);
-/// How far back is known what the server used: no wait is longer.
+/// How long CPU samples are kept; longer than any run queue wait.
 const PAST: Duration = Duration::from_millis(50);
 
-/// Watches the threads that a server had in the beginning, and the one that calls, which must never sleep.
+/// Monitors the server's initial threads and the calling thread, which must never sleep.
 pub(super) struct Witness {
     pid: u32,
-    /// `/proc/<pid>/task/<tid>/schedstat`: nanoseconds on a processor, nanoseconds ready without one, turns.
+    /// `/proc/<pid>/task/<tid>/schedstat`: CPU time (ns), run queue wait (ns), timeslices.
     threads: Vec<File>,
     account: Account,
-    /// When it looked last, and what processor time this thread had used then.
+    /// The time of the last sample and this thread's CPU time at that point.
     own: (Instant, Duration),
-    /// When it was asked last.
     asked: Instant,
 }
 
@@ -54,8 +52,8 @@ impl Witness {
         })
     }
 
-    /// Whether the server or this thread was disturbed since the last look. Looks if it is time, or if it is `urgent`. This is
-    /// called after every few requests and replies, `calls` of the system altogether.
+    /// Returns whether the server or this thread was disturbed since the last sample. Takes a sample if one is due or
+    /// `urgent` is set. `syscalls` is the number of system calls since the previous invocation.
     pub(super) fn was_disturbed(&mut self, urgent: bool, calls: u32) -> Result<bool, Failure> {
         let now = Instant::now();
         let round = now - mem::replace(&mut self.asked, now);
@@ -72,12 +70,12 @@ impl Witness {
     }
 }
 
-/// How long these threads have waited for a processor, together. A wait counts when it is over.
+/// Returns the total run queue wait of `threads`. The kernel counts a wait only when it ends.
 fn waited(threads: &[File]) -> Result<Duration, Failure> {
     let mut sum = 0;
     for thread in threads {
         let mut text = [0; 64];
-        // A thread that has ended waits for nothing.
+        // The read fails if the thread has exited.
         let length = thread.read_at(&mut text, 0).unwrap_or(0);
         let text = str::from_utf8(&text[..length])?;
         let figure = text.split_whitespace().nth(1);
@@ -86,10 +84,10 @@ fn waited(threads: &[File]) -> Result<Duration, Failure> {
     Ok(Duration::from_nanos(sum))
 }
 
-/// The processor time of a server, and what its threads waited for it.
+/// Tracks a server's CPU time and run queue wait.
 struct Account {
     waited: Duration,
-    /// What it had used, and when.
+    /// Recent samples of CPU time.
     used: VecDeque<(Instant, Duration)>,
 }
 
@@ -101,11 +99,12 @@ impl Account {
         }
     }
 
-    /// What others took since the last call: the threads have waited so long, and meanwhile the process used less.
+    /// Returns the time lost to other processes since the last call: run queue wait during which the server used no
+    /// CPU.
     fn taken(&mut self, now: Instant, used: Duration, waited: Duration) -> Duration {
         let wait = waited.saturating_sub(self.waited);
         self.waited = waited;
-        // From a look within the wait: what it slept or computed before is nobody's fault.
+        // Start from a sample inside the wait; earlier sleep or computation is not interference.
         let before = self.used.iter().find(|(at, _)| now - *at <= wait);
         let unused = before.map_or(Duration::ZERO, |(at, before)| {
             (now - *at).saturating_sub(used.saturating_sub(*before))
@@ -122,7 +121,8 @@ impl Account {
 mod tests {
     use super::*;
 
-    /// A server on one processor: every quarter of a millisecond what it has used and waited, in microseconds; what others took.
+    /// Returns the stolen time for each `(CPU time, wait)` sample. Samples are 250 µs apart; values are in
+    /// microseconds.
     fn taken(course: &[(u64, u64)]) -> Vec<u64> {
         let start = Instant::now();
         let micros = Duration::from_micros;

@@ -1,4 +1,4 @@
-//! `cluster-kills`: `kill -9` of nodes while the topology changes, again and again.
+//! `cluster-kills`: repeatedly kills nodes with `kill -9` while the topology changes.
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};

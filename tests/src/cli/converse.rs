@@ -1,4 +1,4 @@
-//! `converse`: plays conversations, or writes a server's answers into them.
+//! `converse`: runs transcript tests, or updates them with a server's replies.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `corpus`: inputs for the fuzzers to begin with.
+//! `corpus`: writes seed inputs for the fuzzers.
 
 use std::fs;
 use std::path::Path;

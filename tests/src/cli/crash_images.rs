@@ -1,4 +1,4 @@
-//! `crash-images` and `vault-kills`: the vault on a disk that forgets, and in a process that is killed.
+//! `crash-images` and `vault-kills`: test the metadata store against power loss and `kill -9`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

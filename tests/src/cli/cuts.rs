@@ -1,4 +1,4 @@
-//! `cuts`: full copies that break off.
+//! `cuts`: interrupts full resyncs.
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! `differential`: random commands for our node and a peer.
+//! `differential`: compares Almandine with a reference server on random commands.
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! `failovers`: primaries are killed or replaced under load, again and again.
+//! `failovers`: repeated failovers and switchovers under load.
 
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -29,7 +29,7 @@ pub(super) fn now() -> u64 {
     time.map_or(0, |time| time.as_secs())
 }
 
-/// The value of `--ack-mode`.
+/// Parses `--ack-mode`.
 pub(super) fn ack_mode(flags: &mut Flags, default: &str) -> Result<AckMode, Failure> {
     match flags.value("ack-mode", default.to_owned())?.as_str() {
         "async" => Ok(AckMode::Async),

@@ -1,4 +1,4 @@
-//! `kills`: `kill -9` under load, again and again.
+//! `kills`: repeated `kill -9` under load.
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! `maintenance`: restarts, a failover and a new replica at real size.
+//! `maintenance`: restarts, a failover and a new replica with a production-sized dataset.
 
 use std::process::ExitCode;
 

@@ -20,7 +20,7 @@ mod soak;
 
 use std::process::ExitCode;
 
-/// Why a tool gave up, for people.
+/// An error message for the user.
 type Failure = String;
 
 const HELP: &str = "\

@@ -1,4 +1,4 @@
-//! `pods`: our node as Kubernetes would run it.
+//! `pods`: runs Almandine as Kubernetes would.
 
 use std::process::ExitCode;
 

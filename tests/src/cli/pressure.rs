@@ -1,4 +1,4 @@
-//! `pressure`: a disk that fills and memory that is short.
+//! `pressure`: disk-full and out-of-memory conditions.
 
 use std::process::ExitCode;
 use std::time::Duration;

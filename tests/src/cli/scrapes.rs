@@ -1,4 +1,4 @@
-//! `scrapes`: what writers feel of those who scrape `/metrics`.
+//! `scrapes`: measures the effect of `/metrics` scrapes on writers.
 
 use std::process::ExitCode;
 

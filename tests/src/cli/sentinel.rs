@@ -1,4 +1,4 @@
-//! `sentinel`: programs that find their primary by Sentinel.
+//! `sentinel`: tests client libraries that discover the primary through Sentinel.
 
 use std::process::ExitCode;
 

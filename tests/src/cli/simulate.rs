@@ -1,4 +1,4 @@
-//! `simulate`: schedules of the cluster machine, and how much a large cluster says.
+//! `simulate`: runs simulator schedules, or measures the idle traffic of a large cluster.
 
 use std::process::ExitCode;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! Waits until all nodes of a cluster show the same.
+//! Waits until all nodes of a cluster report the same topology.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,30 +8,30 @@ use super::topology::{self, Report, Topology};
 use crate::process::wait_for;
 use crate::resp::Value;
 
-/// A busy machine may need long.
+/// Generous, because tests share the host.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 impl Cluster {
-    /// The topology that all running nodes show, once they show the same and all see each other.
+    /// Waits until all running nodes are connected and report the same topology, and returns it.
     ///
     /// # Panics
-    /// If they come to no agreement.
+    /// On timeout.
     #[track_caller]
     pub fn agreed(&self) -> Topology {
         self.agreed_on("all show the same", |_| true)
     }
 
-    /// The same, once `is_wanted` holds as well.
+    /// Like `converged`, but also waits for `predicate` to hold.
     ///
     /// # Panics
-    /// If it does not come to that.
+    /// On timeout.
     #[track_caller]
     pub fn agreed_on(&self, wanted: &str, is_wanted: impl FnMut(&Topology) -> bool) -> Topology {
         self.try_agreed_on(wanted, is_wanted)
             .unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// The same, as a result.
+    /// Like `wait_for_topology`, but returns an error on timeout.
     pub fn try_agreed_on(
         &self,
         wanted: &str,
@@ -57,7 +57,7 @@ impl Cluster {
         })
     }
 
-    /// What all running nodes show at this moment; why they do not show the same.
+    /// Returns the topology that all running nodes report, or describes how they differ.
     fn common(&self) -> Result<Topology, String> {
         let running = self.running();
         let reports: Vec<Report> = running

@@ -1,4 +1,4 @@
-//! Keys in all slots, written to and looked for at whoever owns them.
+//! Writes and verifies keys across all slots, routing each to its owner.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,10 +10,10 @@ use super::topology::Topology;
 use crate::resp::Value;
 
 impl Cluster {
-    /// Writes `<prefix>:<n>` = `n` for these numbers, each to the owner of its slot.
+    /// Sets `<prefix>:<n>` to `n` for each number, on the owner of its slot.
     ///
     /// # Panics
-    /// If one is refused.
+    /// If a write fails.
     #[track_caller]
     pub fn fill(&self, prefix: &str, numbers: Range<usize>) {
         for (owner, numbers) in self.by_owner(prefix, numbers) {
@@ -27,10 +27,10 @@ impl Cluster {
         }
     }
 
-    /// Looks for what [`Cluster::fill`] has written, at the owners of now.
+    /// Checks that the current slot owners hold what [`Cluster::fill`] wrote.
     ///
     /// # Panics
-    /// If something is not there.
+    /// If a key is missing or wrong.
     #[track_caller]
     pub fn assert_filled(&self, prefix: &str, numbers: Range<usize>) {
         for (owner, numbers) in self.by_owner(prefix, numbers) {
@@ -62,7 +62,7 @@ impl Cluster {
         by_owner
     }
 
-    /// By slot, the number of the running node that owns it.
+    /// Returns the index of the running owner of each slot.
     fn owners(&self, topology: &Topology) -> Vec<Option<usize>> {
         let mut owners = vec![None; almandine_cluster::slot::SLOTS];
         for number in self.running() {

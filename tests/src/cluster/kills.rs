@@ -1,14 +1,14 @@
-//! Nodes are killed while the topology changes, one at a time and all together: what was acknowledged is there after the
-//! restart, no epoch and no vote goes back, and every vault opens.
+//! Kills one or all nodes during topology changes. After the restart, acknowledged changes must be present, no epoch or
+//! vote may have regressed, and every metadata store must open.
 //!
-//! Four clients change the topology, each slots of its own: a slot goes to another primary (CLUSTER SETSLOT), epochs rise
-//! (CLUSTER BUMPEPOCH). Of each slot they know the last owner that was acknowledged and those that were asked for since: one
-//! of them, or who has taken over its shard, must own it in the end.
+//! Four clients move disjoint sets of slots (CLUSTER SETSLOT) and bump epochs (CLUSTER BUMPEPOCH). For each slot they
+//! record the last acknowledged owner and the unacknowledged requests. The shard of one of those nodes must own the
+//! slot in the end.
 //!
 //! ```text
-//!   kills.rs       set up, load, kill, look into the vaults, start again, compare
-//!   kills/changer.rs   one client
-//!   kills/vaults.rs    what a dead node has on its disk
+//!   kills.rs             setup, load, kill, restart and checks
+//!   kills/changer.rs     a client that changes the topology
+//!   kills/persisted.rs   reads the metadata store of a stopped node
 //! ```
 
 mod changer;
@@ -33,32 +33,32 @@ const PRIMARIES: usize = 3;
 const REPLICAS: usize = 2;
 /// Clients that change the topology.
 const CHANGERS: usize = 4;
-/// How long a load goes on at most.
+/// Maximum duration of the load in one round.
 const LOAD_MAX: Duration = Duration::from_secs(10);
 
-/// What is played.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// How often nodes are killed.
+    /// Number of kill rounds.
     pub times: usize,
-    /// Decides the moments, the nodes and the changes.
+    /// Seed for the timing, the victims and the changes.
     pub seed: u64,
-    /// Nodes are killed after at most so many acknowledged changes.
+    /// Maximum number of acknowledged changes before a kill.
     pub changes_max: u64,
 }
 
-/// What was seen; all of it right.
+/// Statistics of a successful run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// How often nodes were killed.
+    /// Number of kill rounds.
     pub kills: usize,
-    /// Of these, all of them at once.
+    /// Rounds that killed all nodes at once.
     pub of_all: usize,
     /// Nodes that were killed and came back.
     pub restarts: usize,
     /// Changes that were acknowledged.
     pub acknowledged: u64,
-    /// Changes whose outcome nobody had heard when nodes died.
+    /// Changes that took effect without an acknowledgement.
     pub unheard: u64,
     /// The epoch at the end.
     pub epoch: u64,
@@ -75,19 +75,19 @@ impl fmt::Display for Report {
     }
 }
 
-/// What must not go back.
+/// Values that must never decrease.
 #[derive(Debug, Default)]
 struct Heights {
     /// The highest epoch that a node has acknowledged or shown.
     epoch: u64,
-    /// By node number, what its vault held last.
+    /// The state last read from each node's metadata store.
     kept: BTreeMap<usize, Kept>,
 }
 
-/// Plays `plan`.
+/// Runs `plan`.
 ///
 /// # Errors
-/// What was lost or went back, or why a node did not start.
+/// Fails if state is lost or regresses, or if a node does not start.
 pub fn run(plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Report, String> {
     let mut rng = Rng::new(plan.seed);
     let mut cluster = set_up();
@@ -138,8 +138,8 @@ pub fn run(plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Report, String> {
     Ok(report)
 }
 
-/// Three primaries, two of them with a replica. Each has far more slots than are moved: one that has given its last slot away
-/// follows whoever has got it, and in the end a single shard would be left, in which nothing moves.
+/// Starts three primaries, two of them with a replica. Each owns far more slots than are moved, because a primary that
+/// loses its last slot becomes a replica, and the cluster would collapse into one shard.
 fn set_up() -> Cluster {
     let cluster = Nodes::new().start(PRIMARIES + REPLICAS);
     for number in 1..PRIMARIES + REPLICAS {
@@ -167,13 +167,12 @@ fn set_up() -> Cluster {
     cluster
 }
 
-/// Whether nobody is missing.
 fn is_whole(topology: &Topology, count: usize) -> bool {
     let is_here = |place: &topology::Place| !place.is("fail") && !place.is("fail?");
     topology.nodes.len() == count && topology.nodes.values().all(is_here)
 }
 
-/// Where changes are asked for.
+/// Returns the nodes to send changes to.
 fn places(cluster: &Cluster, topology: &Topology, names: &[String]) -> Vec<Place> {
     let place = |(number, name): (usize, &String)| Place {
         address: cluster.node(number).address(),
@@ -183,8 +182,7 @@ fn places(cluster: &Cluster, topology: &Topology, names: &[String]) -> Vec<Place
     names.iter().enumerate().map(place).collect()
 }
 
-/// Changes go on until so many are acknowledged; then the victims are killed, while changes go on. Returns the acknowledged
-/// ones.
+/// Kills the victims under load, once `changes` changes are acknowledged. Returns the number acknowledged.
 fn load(
     cluster: &mut Cluster,
     places: &[Place],
@@ -203,7 +201,7 @@ fn load(
                 scope.spawn(move || changer.change(places, dice, acknowledged, is_over))
             })
             .collect();
-        // On a slow disk it takes too long: then the moment has come as well.
+        // On a slow disk, kill at the timeout instead.
         wait_until(LOAD_MAX, || {
             acknowledged.load(Ordering::Relaxed) >= changes
                 || threads.iter().any(|t| t.is_finished())
@@ -220,7 +218,7 @@ fn load(
     Ok(acknowledged.into_inner())
 }
 
-/// Every slot is where it may be. Returns the changes that nobody had heard of and that were made.
+/// Checks the owner of every slot. Returns the number of unacknowledged changes that took effect.
 fn compare(topology: &Topology, names: &[String], changers: &mut [Changer]) -> Result<u64, String> {
     let mut owners: BTreeMap<usize, &String> = BTreeMap::new();
     for (name, place) in &topology.nodes {
@@ -247,7 +245,7 @@ fn compare(topology: &Topology, names: &[String], changers: &mut [Changer]) -> R
 }
 
 impl Heights {
-    /// A dead node's disk holds a vault that opens, with a term and a vote that have not gone back.
+    /// Checks that a stopped node's metadata store opens and that its term and vote have not regressed.
     fn look_into_vault(&mut self, cluster: &Cluster, number: usize) -> Result<(), String> {
         let kept = vaults::look(&cluster.dir(number).path("nodes.db"))
             .map_err(|error| format!("the vault of node {number}: {error}"))?;
@@ -258,7 +256,7 @@ impl Heights {
         Ok(())
     }
 
-    /// No node shows a lower epoch than was ever acknowledged or shown.
+    /// Checks that no node reports an epoch below one already acknowledged or reported.
     fn compare(&mut self, cluster: &Cluster, changers: &[Changer]) -> Result<(), String> {
         let acknowledged = changers.iter().map(Changer::epoch).max().unwrap_or(0);
         self.epoch = self.epoch.max(acknowledged);

@@ -1,12 +1,12 @@
-//! How nodes reach each other where links can break: each speaks from an address of its own and is reached through proxies,
-//! which know by it who comes.
+//! Proxies for injecting network faults. Each node connects from a distinct source address, by which the proxies
+//! identify it.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::process::{Break, Proxy};
 
-/// The ways to one node.
+/// The proxies in front of one node.
 pub(super) struct Links {
     source: IpAddr,
     clients: Proxy,
@@ -14,7 +14,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// The ways to the node that listens at these ports and is the `number`th of its cluster.
+    /// Creates proxies for node `number`, which listens on the given ports.
     pub(super) fn to(number: usize, port: u16, bus_port: u16) -> io::Result<Links> {
         let last = u8::try_from(number + 1).map_err(io::Error::other)?;
         let proxy = |port| Proxy::to(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
@@ -25,7 +25,7 @@ impl Links {
         })
     }
 
-    /// What the node must be told.
+    /// Returns the arguments that route the node's traffic through the proxies.
     pub(super) fn args(&self) -> Vec<String> {
         let args = [
             ("--bind-source-addr", self.source.to_string()),
@@ -49,7 +49,7 @@ impl Links {
         self.bus.address().port()
     }
 
-    /// The nodes that speak from `sources` do not reach this one any more.
+    /// Blocks traffic from `sources` to this node.
     pub(super) fn break_from(&self, sources: &[IpAddr], how: Break) {
         self.clients.break_from(sources, how);
         self.bus.break_from(sources, how);

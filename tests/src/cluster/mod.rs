@@ -1,13 +1,13 @@
-//! Real nodes that form a cluster, or a replication group.
+//! A cluster or replication group of real processes.
 //!
 //! ```text
-//!   nodes.rs      starts them, each in a directory and at ports of its own; kills, freezes, restarts, asks one
-//!   links.rs      the ways between them, which can break
-//!   agree.rs      waits until all show the same
-//!   settled.rs    waits until every node has had something decided
-//!   topology.rs   what a node shows of its cluster, without what each node sees in its own way
-//!   kills.rs      nodes are killed while the topology changes, and what was acknowledged is looked for
-//!   keys.rs       keys in all slots, at their owners
+//!   nodes.rs        starts, kills, freezes, restarts and queries nodes
+//!   links.rs        proxies between nodes, for network faults
+//!   convergence.rs  waits until all nodes report the same topology
+//!   barrier.rs      waits until every node has committed a Raft entry
+//!   topology.rs     the topology that a node reports, without node-local details
+//!   kills.rs        kills nodes during topology changes and checks that acknowledged ones survive
+//!   keys.rs         writes and verifies keys across all slots
 //! ```
 
 mod agree;

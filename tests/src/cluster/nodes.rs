@@ -1,4 +1,4 @@
-//! Nodes: started, killed, frozen, started again, asked.
+//! Starts, kills, freezes, restarts and queries the nodes of a test cluster.
 
 mod directories;
 mod seeded;
@@ -13,13 +13,13 @@ use crate::process::{Break, Directory, Running, Server, Start, StartError, compl
 use crate::resp::{Client, Value, info_field};
 use crate::sys;
 
-/// Names a server that the nodes are instead of ours: whether a test asks too much is seen with `redis-server`.
+/// Environment variable that selects another server binary, to validate a test against `redis-server`.
 const SERVER_VARIABLE: &str = "CLUSTER_SERVER";
-/// How many shards nodes have that are not told; see `--shards`.
+/// Environment variable with the default `--shards` of each node.
 const SHARDS_VARIABLE: &str = "CLUSTER_SHARDS";
 /// Another process may take a free port before the node does.
 const START_ATTEMPTS: u32 = 5;
-/// What a node may say when others are gone or come back, or where tests share a slow disk.
+/// Warnings that are normal when peers stop or restart, or when tests share a slow disk.
 const ORDINARY: [&str; 10] = [
     "Dropping pub/sub messages for a node",
     "Cannot reach a seed",
@@ -33,7 +33,7 @@ const ORDINARY: [&str; 10] = [
     "No quorum of the voters is reachable",
 ];
 
-/// What nodes are to be together.
+/// The kind of deployment that the nodes form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Formation {
     /// Shards with slots.
@@ -83,18 +83,18 @@ impl Default for Plan {
 }
 
 impl Plan {
-    /// Nodes with default parameters.
+    /// Returns a plan with default parameters.
     pub fn new() -> Plan {
         Plan::default()
     }
 
-    /// Nodes of a cluster, or of a replication group.
+    /// Selects a cluster or a replication group.
     pub fn formation(mut self, formation: Formation) -> Plan {
         self.formation = formation;
         self
     }
 
-    /// Nodes of others.
+    /// Uses another server binary and clears the arguments.
     pub fn server(mut self, server: Server) -> Plan {
         self.server = server;
         self.args.clear();
@@ -107,28 +107,28 @@ impl Plan {
         self
     }
 
-    /// Lets links between nodes break: see [`Cluster::isolate`].
+    /// Puts proxies between the nodes, as [`Cluster::isolate`] requires.
     pub fn links(mut self) -> Plan {
         self.has_links = true;
         self
     }
 
-    /// Lets files of nodes be limited: see [`Cluster::limit_files`].
+    /// Enables [`Cluster::limit_files`].
     pub fn file_limits(mut self) -> Plan {
         self.has_file_limits = true;
         self
     }
 
-    /// Gives each node a port for TLS as well; the arguments name its certificate.
+    /// Gives each node a TLS port. Pass the certificates with `args`.
     pub fn tls_ports(mut self) -> Plan {
         self.has_tls_ports = true;
         self
     }
 
-    /// Starts so many nodes that do not know each other.
+    /// Starts `count` unconnected nodes.
     ///
     /// # Panics
-    /// If one does not start.
+    /// If a node fails to start.
     pub fn start(self, count: usize) -> Cluster {
         let mut cluster = Cluster {
             plan: self,
@@ -142,31 +142,32 @@ impl Plan {
     }
 }
 
-/// Nodes, by number. When it is dropped their logs are read, as [`TestNode`](crate::process::TestNode) does.
+/// A set of nodes, addressed by index. Like [`TestNode`](crate::process::TestNode), it checks the logs for unexpected
+/// warnings on drop.
 pub struct Cluster {
     plan: Plan,
     nodes: Vec<Node>,
     announced: Vec<String>,
 }
 
-/// It keeps its directory and its ports when it is killed.
+/// A node's directory and ports, which persist across restarts.
 struct Node {
     start: Start,
     dir: Directory,
     port: u16,
     bus_port: u16,
     http_port: u16,
-    /// If links can break.
+    /// Present if the plan enables proxies.
     links: Option<Links>,
     running: Option<Running>,
     is_frozen: bool,
 }
 
 impl Cluster {
-    /// Starts one more node, which knows nobody unless `args` name somebody. Returns its number.
+    /// Starts another node and returns its index. It stays unconnected unless `args` give seeds.
     ///
     /// # Panics
-    /// If it does not start.
+    /// If it fails to start.
     #[track_caller]
     pub fn add(&mut self, args: &[&str]) -> usize {
         let mut attempts = 0;
@@ -185,7 +186,7 @@ impl Cluster {
 
     fn start_in(&self, dir: Directory, args: &[&str]) -> Result<Node, StartError> {
         let (port, bus_port, http_port) = (free_port()?, free_port()?, free_port()?);
-        // CONFIG REWRITE needs one.
+        // CONFIG REWRITE needs a config file.
         let config_file = dir.path("server.conf");
         std::fs::write(&config_file, "")?;
         let links = self.plan.has_links;
@@ -219,58 +220,57 @@ impl Cluster {
         })
     }
 
-    /// How many nodes were ever started.
+    /// Returns the number of nodes, including stopped ones.
     pub fn count(&self) -> usize {
         self.nodes.len()
     }
 
-    /// The numbers of those that run and are not frozen.
+    /// Returns the indexes of the nodes that are running and not frozen.
     pub fn running(&self) -> Vec<usize> {
         let numbered = self.nodes.iter().enumerate();
         let running = numbered.filter(|(_, node)| node.running.is_some() && !node.is_frozen);
         running.map(|(number, _)| number).collect()
     }
 
-    /// A node that runs.
+    /// Returns a node's process.
     ///
     /// # Panics
-    /// If it does not.
+    /// If the node is not running.
     #[track_caller]
     pub fn node(&self, number: usize) -> &Running {
         let running = self.nodes[number].running.as_ref();
         running.unwrap_or_else(|| panic!("node {number} does not run"))
     }
 
-    /// Where a node listens for clients, whether it runs or not.
+    /// Returns a node's client port, even if it is stopped.
     pub fn port(&self, number: usize) -> u16 {
         self.nodes[number].port
     }
 
-    /// Where clients and nodes are told that they find a node.
+    /// Returns the client address that a node announces.
     pub fn address(&self, number: usize) -> SocketAddr {
         let node = &self.nodes[number];
         let port = node.links.as_ref().map_or(node.port, Links::port);
         SocketAddr::from(([127, 0, 0, 1], port))
     }
 
-    /// Where a node listens for nodes.
+    /// Returns a node's cluster bus address.
     pub fn bus(&self, number: usize) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.nodes[number].bus_port))
     }
 
-    /// The directory of a node.
     pub fn dir(&self, number: usize) -> &Directory {
         &self.nodes[number].dir
     }
 
-    /// `127.0.0.1:port`, as redis-cli wants it.
+    /// Returns `127.0.0.1:port`, for redis-cli.
     pub fn place(&self, number: usize) -> String {
         format!("127.0.0.1:{}", self.port(number))
     }
 
-    /// `kill -9`.
+    /// Kills a node with SIGKILL.
     pub fn kill(&mut self, number: usize) {
-        // What it was goes with it; its directory stays.
+        // Dropping the handle kills the process; the directory remains.
         self.nodes[number].running = None;
         self.nodes[number].is_frozen = false;
     }
@@ -284,10 +284,10 @@ impl Cluster {
         sys::signal(self.node(number).pid(), signal).expect("the node runs");
     }
 
-    /// Waits for the end of a node that was told to end; its exit code. None = it was ended by a signal.
+    /// Waits for a node to exit. Returns its exit code, or `None` if a signal killed it.
     ///
     /// # Panics
-    /// If it does not end.
+    /// On timeout.
     #[track_caller]
     pub fn wait_for_end(&mut self, number: usize) -> Option<i32> {
         let running = self.nodes[number].running.as_mut();
@@ -306,14 +306,14 @@ impl Cluster {
         self.nodes[number].is_frozen = true;
     }
 
-    /// Lets a frozen node go on.
+    /// Resumes a frozen node.
     #[track_caller]
     pub fn thaw(&mut self, number: usize) {
         self.node(number).thaw();
         self.nodes[number].is_frozen = false;
     }
 
-    /// Breaks all links between a node and the others; clients reach all of them.
+    /// Partitions a node from its peers. Clients can still reach every node.
     pub fn isolate(&self, number: usize, how: Break) {
         let links = self.nodes.iter().map(|node| node.links.as_ref());
         let (mine, others): (Vec<_>, Vec<_>) = links
@@ -329,7 +329,7 @@ impl Cluster {
         }
     }
 
-    /// Keeps other nodes from a node's client port; the bus still works.
+    /// Blocks peers from a node's client port. The cluster bus still works.
     pub fn cut_data_port(&self, number: usize, how: Break) {
         let sources: Vec<_> = self
             .nodes
@@ -349,20 +349,20 @@ impl Cluster {
         }
     }
 
-    /// Lets no file of a node grow beyond so many bytes, as if the disk were full.
+    /// Limits the size of a node's files to simulate a full disk.
     ///
     /// # Panics
-    /// If the node does not run.
+    /// If the node is not running.
     #[track_caller]
     pub fn limit_files(&self, number: usize, bytes: u64) {
         let pid = self.node(number).pid();
         sys::change_file_limit(pid, bytes).expect("a limit can be changed");
     }
 
-    /// How large the append-only file is that a node writes to.
+    /// Returns the size of a node's largest AOF file.
     ///
     /// # Errors
-    /// It has none.
+    /// Fails if the node has no AOF.
     pub fn log_size(&self, number: usize) -> std::io::Result<u64> {
         let mut size = 0;
         for file in std::fs::read_dir(self.nodes[number].dir.path("appendonlydir"))? {
@@ -371,16 +371,16 @@ impl Cluster {
         Ok(size)
     }
 
-    /// Whether a node that was not killed has ended all the same.
+    /// Returns whether a node has exited without being killed.
     pub fn has_ended(&mut self, number: usize) -> bool {
         let running = self.nodes[number].running.as_mut();
         running.is_some_and(|running| running.has_ended().is_some())
     }
 
-    /// Removes the data of a killed node, but not what it knows of the cluster and of itself.
+    /// Deletes a stopped node's dataset but keeps its identity and cluster metadata.
     ///
     /// # Errors
-    /// Why that fails.
+    /// Fails if a file cannot be removed.
     pub fn wipe(&mut self, number: usize) -> Result<(), String> {
         let dir = &self.nodes[number].dir;
         let removed = [
@@ -395,10 +395,10 @@ impl Cluster {
         }
     }
 
-    /// Starts a killed node again: the same directory, ports and arguments.
+    /// Restarts a node with the same directory, ports and arguments.
     ///
     /// # Errors
-    /// Why it does not start.
+    /// Fails if the node does not start.
     pub fn restart(&mut self, number: usize) -> Result<(), String> {
         self.kill(number);
         let node = &mut self.nodes[number];
@@ -407,20 +407,20 @@ impl Cluster {
         Ok(())
     }
 
-    /// The same with another server: its program is replaced, and everything else stays.
+    /// Restarts a node with another server binary.
     ///
     /// # Errors
-    /// Why it does not start.
+    /// Fails if the node does not start.
     pub fn restart_as(&mut self, number: usize, server: Server) -> Result<(), String> {
         let node = &mut self.nodes[number];
         node.start = node.start.clone().with(server);
         self.restart(number)
     }
 
-    /// The same, with arguments that count more than those of before.
+    /// Restarts a node with additional arguments, which override earlier ones.
     ///
     /// # Errors
-    /// Why it does not start.
+    /// Fails if the node does not start.
     pub fn restart_with(&mut self, number: usize, args: &[&str]) -> Result<(), String> {
         self.add_args(number, args);
         self.restart(number)
@@ -432,23 +432,23 @@ impl Cluster {
         node.start = node.start.clone().args(args.iter().copied());
     }
 
-    /// A connection to a node.
+    /// Connects to a node.
     #[track_caller]
     pub fn client(&self, number: usize) -> Client {
         self.node(number).client()
     }
 
-    /// The answer of a node to the words of `line`.
+    /// Runs the command in `line` on a node and returns the reply.
     ///
     /// # Panics
-    /// If there is none.
+    /// If the node does not reply.
     #[track_caller]
     pub fn call(&self, number: usize, line: &str) -> Value {
         self.try_call(number, line)
             .unwrap_or_else(|error| panic!("{error}\n{}", self.logs()))
     }
 
-    /// The same, as a result: no answer is an error, an error that is answered is not.
+    /// Like `call`, but returns I/O failures as `Err`. Error replies are `Ok`.
     pub fn try_call(&self, number: usize, line: &str) -> Result<Value, String> {
         let told = |error: &dyn std::fmt::Display| format!("node {number}: {line}: {error}");
         let running = self.nodes[number].running.as_ref();
@@ -458,10 +458,10 @@ impl Cluster {
         answer.map_err(|error| told(&error))
     }
 
-    /// Has a node do something that it must agree to.
+    /// Runs a command that must succeed.
     ///
     /// # Panics
-    /// If it answers an error.
+    /// On an error reply.
     #[track_caller]
     pub fn order(&self, number: usize, line: &str) -> Value {
         let answer = self.call(number, line);
@@ -473,7 +473,7 @@ impl Cluster {
         answer
     }
 
-    /// What a node calls itself.
+    /// Returns a node's ID.
     #[track_caller]
     pub fn id(&self, number: usize) -> String {
         match self.plan.formation {
@@ -485,10 +485,10 @@ impl Cluster {
         }
     }
 
-    /// Marks like `[3300->-id]` that a node shows of itself.
+    /// Returns a node's slot migration markers, such as `[3300->-id]`.
     ///
     /// # Panics
-    /// If it shows nothing.
+    /// If CLUSTER NODES fails or cannot be parsed.
     #[track_caller]
     pub fn open_slots(&self, number: usize) -> Vec<String> {
         let nodes = self.order(number, "CLUSTER NODES");
@@ -510,7 +510,7 @@ impl Cluster {
         seeds.collect::<Vec<_>>().join(",")
     }
 
-    /// Brings two nodes together.
+    /// Introduces node `number` to node `other`.
     #[track_caller]
     pub fn meet(&self, number: usize, other: usize) {
         let (port, bus_port) = self.announced_ports(other);
@@ -523,7 +523,7 @@ impl Cluster {
         self.order(number, &line);
     }
 
-    /// What a node of a replication group says of itself in INFO replication; empty if it says nothing.
+    /// Returns a field of a node's INFO replication, or an empty string if it is unavailable.
     pub fn group_field(&self, number: usize, name: &str) -> String {
         let info = self.try_call(number, "INFO replication").ok();
         let info = info.and_then(|info| info.text()).unwrap_or_default();
@@ -535,7 +535,7 @@ impl Cluster {
         self.announced.push(text.to_owned());
     }
 
-    /// What all nodes have said, for whoever must find out why.
+    /// Returns the logs of all nodes, for failure messages.
     pub fn logs(&self) -> String {
         let log = |(number, node): (usize, &Node)| {
             let said = std::fs::read(node.dir.path("log")).unwrap_or_default();

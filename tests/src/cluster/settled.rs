@@ -1,4 +1,4 @@
-//! Waits until every node has had something decided, and tells what each has answered if one has not.
+//! Waits until every node has committed a Raft entry, with diagnostics on timeout.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -7,13 +7,13 @@ use super::nodes::Cluster;
 use crate::process::wait_until;
 use crate::resp::{Client, Value};
 
-/// How long nodes may take to agree after they were killed.
+/// Time allowed for nodes to converge after a restart.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Looks in a row that must see the same: while voters come and go a primary may stop for a moment.
+/// Consecutive polls that must succeed, because a primary may pause briefly while the voter set changes.
 const LOOKS: usize = 100;
 
-/// What a node has answered, one answer after the other. Equal ones that follow each other are counted.
+/// A node's replies, run-length encoded.
 struct Answers {
     number: usize,
     begun: Instant,
@@ -23,17 +23,17 @@ struct Answers {
 struct Run {
     answer: String,
     count: u32,
-    /// Since the beginning, when it was heard first and last.
+    /// When the reply was first and last received, relative to the start.
     first: Duration,
     last: Duration,
 }
 
 impl Cluster {
-    /// What nodes show right after they were started is what they know to be decided: the rest of their logs counts once they
-    /// have agreed on it. Waits until each that runs has had an entry decided, which comes behind all of that.
+    /// Commits an entry through each running node. A restarted node initially reports only the entries it knows to be
+    /// committed; the new entry ensures that it has applied the rest of the log.
     ///
     /// # Errors
-    /// What each has answered meanwhile, and how far it says that the log is.
+    /// On timeout, returns each node's replies and log position.
     pub fn settle(&self) -> Result<(), String> {
         let begun = Instant::now();
         let mut all: Vec<Answers> = self
@@ -46,7 +46,7 @@ impl Cluster {
             })
             .collect();
         let is_settled = wait_until(PATIENCE, || {
-            // All are asked, even if one has no answer yet: what the others say explains it.
+            // Poll every node even if one is stuck: its peers' replies help to explain why.
             for answers in all.iter_mut().filter(|answers| !answers.is_decided()) {
                 answers.ask(self);
             }
@@ -58,10 +58,10 @@ impl Cluster {
         }
     }
 
-    /// Waits until all nodes say `cluster_state:ok`, and go on saying so: from then on each takes the writes of its slots.
+    /// Waits until all nodes consistently report `cluster_state:ok` and so accept writes.
     ///
     /// # Panics
-    /// If they don't within a minute.
+    /// After a minute.
     #[track_caller]
     pub fn wait_until_ok(&self) {
         let running = self.running().into_iter();
@@ -96,8 +96,8 @@ impl Cluster {
 }
 
 impl Answers {
-    /// Whether the log has answered. It does so by STILL as well as by BUMPED: the entry has found the node's shard at the
-    /// highest epoch, as that of a cluster of one shard always is.
+    /// Returns whether the entry was committed. STILL counts as well as BUMPED: it means the shard already had the
+    /// highest epoch, as is always the case with one shard.
     fn is_decided(&self) -> bool {
         let last = self.runs.last();
         last.is_some_and(|run| {
@@ -146,7 +146,7 @@ impl fmt::Display for Answers {
     }
 }
 
-/// For people: words, not bytes.
+/// Formats a reply as text.
 fn readable(value: &Value) -> String {
     match value {
         Value::Integer(number) => number.to_string(),

@@ -1,77 +1,73 @@
-//! What a node shows of its cluster, without what each node sees in its own way.
+//! The topology that a node reports, without the details that differ between nodes.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::resp::Value;
 
-/// What CLUSTER NODES says, by the names of nodes.
+/// Parsed CLUSTER NODES output.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Topology {
-    /// Every node.
+    /// Keyed by node ID.
     pub nodes: BTreeMap<String, Place>,
 }
 
-/// A line of CLUSTER NODES without the mark `myself`, the times of pings and the state of the link.
+/// A CLUSTER NODES line without the `myself` flag, the ping times and the link state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
     /// `ip:port@bus-port`
     pub address: String,
-    /// Without `myself`.
+    /// All flags except `myself`.
     pub flags: Vec<String>,
-    /// Whom it follows.
+    /// The ID of its primary, if it is a replica.
     pub primary: Option<String>,
-    /// Of its shard.
+    /// The config epoch of its shard.
     pub epoch: u64,
-    /// Ranges of slots as they are written.
+    /// Slot ranges, unparsed.
     pub slots: Vec<String>,
 }
 
-/// What CLUSTER NODES of one node says.
+/// One node's CLUSTER NODES reply, including its node-local parts.
 #[derive(Debug, Clone)]
 pub(super) struct Report {
     pub(super) myself: String,
     pub(super) topology: Topology,
-    /// Of the node itself: `[slot->-id]`, `[slot-<-id]`.
+    /// The node's migration markers: `[slot->-id]`, `[slot-<-id]`.
     pub(super) open_slots: Vec<String>,
-    /// Those to whom there is no link.
+    /// IDs of the nodes that it has no link to.
     pub(super) unlinked: Vec<String>,
 }
 
 impl Place {
-    /// Whether it has this flag.
     pub fn is(&self, flag: &str) -> bool {
         self.flags.iter().any(|known| known == flag)
     }
 
-    /// The slots that it owns.
     pub fn slot_numbers(&self) -> impl Iterator<Item = usize> {
         self.slots.iter().flat_map(|range| numbers(range))
     }
 
-    /// How many slots it owns.
     pub fn slot_count(&self) -> usize {
         self.slot_numbers().count()
     }
 }
 
 impl Topology {
-    /// Those that own slots or could.
+    /// Returns the primaries, including those without slots.
     pub fn primaries(&self) -> impl Iterator<Item = (&String, &Place)> {
         self.nodes.iter().filter(|(_, place)| place.is("master"))
     }
 
-    /// Those that follow another.
     pub fn replicas(&self) -> impl Iterator<Item = (&String, &Place)> {
         self.nodes.iter().filter(|(_, place)| place.is("slave"))
     }
 
-    /// Slots that have an owner.
+    /// Returns the number of assigned slots.
     pub fn slot_count(&self) -> usize {
         self.nodes.values().map(Place::slot_count).sum()
     }
 
-    /// The highest epoch of a shard.
+    /// Returns the highest config epoch.
     pub fn epoch(&self) -> u64 {
         let epochs = self.nodes.values().map(|place| place.epoch);
         epochs.max().unwrap_or(0)
@@ -95,7 +91,7 @@ impl fmt::Debug for Topology {
     }
 }
 
-/// The slots of `5` or `5-9`; none if it is neither.
+/// Parses `5` or `5-9`. Returns an empty range for anything else.
 fn numbers(range: &str) -> std::ops::Range<usize> {
     let (first, last) = range.split_once('-').unwrap_or((range, range));
     match (first.parse::<usize>(), last.parse::<usize>()) {
@@ -104,7 +100,7 @@ fn numbers(range: &str) -> std::ops::Range<usize> {
     }
 }
 
-/// Reads the answer to CLUSTER NODES.
+/// Parses a CLUSTER NODES reply.
 pub(super) fn parse(answer: &Value) -> Result<Report, String> {
     let text = match answer {
         Value::Bulk(_) | Value::Verbatim(..) => answer.text().unwrap_or_default(),
@@ -161,14 +157,13 @@ fn read_line(line: &str, report: &mut Report) -> Option<()> {
     Some(())
 }
 
-/// The answer to CLUSTER SHARDS or CLUSTER SLOTS in an order of its own, without how far and how well each node is: of that
-/// others hear later.
+/// Sorts a CLUSTER SHARDS or CLUSTER SLOTS reply and blanks offsets and health, which reach peers with a delay.
 pub(super) fn settled(answer: Value) -> Value {
     match answer {
         Value::Array(elements) => {
             let mut elements: Vec<Value> = elements.into_iter().map(settled).collect();
             blank_after(&mut elements, &["replication-offset", "health"]);
-            // Entries have no order; what is inside one begins with a word or a number and keeps its order.
+            // Lists of entries are unordered. An entry starts with a scalar and keeps its order.
             if elements.iter().all(|e| matches!(e, Value::Array(_))) {
                 elements.sort();
             }

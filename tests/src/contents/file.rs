@@ -1,4 +1,4 @@
-//! Contents in RDB files.
+//! Converts between `Contents` and RDB files.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
@@ -14,20 +14,19 @@ use almandine_storage::{
 
 use super::{Content, Contents, Held, StreamContent};
 
-/// What an RDB file holds.
+/// A parsed RDB file.
 #[derive(Debug, Default)]
 pub struct File {
-    /// The keys.
     pub contents: Contents,
-    /// What is known of their use.
+    /// LRU or LFU metadata for each key.
     pub usage: BTreeMap<(usize, Vec<u8>), Usage>,
-    /// The libraries of functions.
+    /// Function libraries.
     pub functions: Vec<Vec<u8>>,
-    /// What the file says of itself.
+    /// RDB AUX fields.
     pub aux: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// Reads a file.
+/// Parses an RDB file.
 pub fn read_file(bytes: &[u8], verify: Verify) -> Result<File, Error> {
     let (limits, mut file) = (Thresholds::default(), File::default());
     let mut reader = Reader::new(bytes, &limits, &mut Rng::new(1), verify)?;
@@ -53,10 +52,10 @@ pub fn read_file(bytes: &[u8], verify: Verify) -> Result<File, Error> {
     Ok(file)
 }
 
-/// Writes a file of our own.
+/// Encodes `contents` with Almandine's RDB writer.
 ///
 /// # Panics
-/// Never: it goes into memory.
+/// Never, because it writes to memory.
 pub fn write_file(contents: &Contents, functions: &[&str]) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), Compression::Lzf, Sum::Crc64);
     let mut write = || -> std::io::Result<()> {
@@ -87,7 +86,7 @@ pub fn write_file(contents: &Contents, functions: &[&str]) -> Vec<u8> {
         .expect("memory can be written")
 }
 
-/// How the values of collections are stored in memory, as OBJECT ENCODING names it.
+/// Returns the OBJECT ENCODING that Almandine would use for each collection.
 pub fn encodings(contents: &Contents) -> Vec<((usize, Vec<u8>), &'static str)> {
     let encoding = |content: &Content| lend(&value_of(content)).encoding();
     contents

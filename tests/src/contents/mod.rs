@@ -1,11 +1,11 @@
-//! What servers hold, in a form that can be compared: as replies tell it, and as RDB files hold it.
+//! Comparable dumps of a keyspace, read from a server or from an RDB file.
 //!
 //! ```text
 //!   samples.rs   keys of every type in every encoding
-//!   newer.rs     what only newer servers have
-//!   server.rs    commands that make contents, replies that tell them
-//!   file.rs      contents in RDB files
-//!   stream.rs    streams in both
+//!   newer.rs     types and encodings that only newer servers support
+//!   server.rs    loads contents into a server and reads them back
+//!   file.rs      reads and writes RDB files
+//!   stream.rs    stream contents
 //! ```
 
 mod file;
@@ -25,10 +25,9 @@ pub use stream::{GroupContent, StreamContent};
 /// All keys of a server, by database and name.
 pub type Contents = BTreeMap<(usize, Vec<u8>), Held>;
 
-/// A key.
+/// A key's value and expiry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Held {
-    /// Its value.
     pub content: Content,
     /// Unix time in milliseconds.
     pub expire_at: Option<i64>,
@@ -37,27 +36,21 @@ pub struct Held {
 /// A value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Content {
-    /// `string`
     String(Vec<u8>),
-    /// `list`
     List(Vec<Vec<u8>>),
-    /// `set`
     Set(BTreeSet<Vec<u8>>),
-    /// `hash`
     Hash(BTreeMap<Vec<u8>, Vec<u8>>),
-    /// `zset`
     Zset(BTreeMap<Vec<u8>, f64>),
-    /// `stream`
     Stream(StreamContent),
-    /// `array`: its elements, and where the next one goes.
+    /// The elements by index, and the next insert index.
     Array(BTreeMap<u64, Vec<u8>>, u64),
     /// `pathhash`: the fields of each path.
     PathHash(BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>),
-    /// `vectorset`: the word of VADD for how vectors are kept, and of each element the vector in whole numbers, and its attributes.
+    /// The VADD quantization keyword, and each element's rounded vector and attributes.
     VectorSet(&'static str, BTreeMap<Vec<u8>, (Vec<i64>, Vec<u8>)>),
 }
 
-/// The keys that are not the same, in a form that can be read; empty if there is none.
+/// Returns a description of each key that differs.
 pub fn differences(expected: &Contents, found: &Contents) -> Vec<String> {
     let keys: BTreeSet<_> = expected.keys().chain(found.keys()).collect();
     keys.into_iter()
@@ -76,7 +69,7 @@ pub fn differences(expected: &Contents, found: &Contents) -> Vec<String> {
         .collect()
 }
 
-/// Characters that are shown of each of two values that differ, and how many of them before the first difference.
+/// Characters shown of each differing value, of which `CONTEXT_LEN` precede the first difference.
 const SHOWN: usize = 200;
 const BEFORE: usize = 80;
 

@@ -1,5 +1,5 @@
-//! What only newer servers have: arrays, and hashes in forms of their own, which are hashes as all others here: compact ones, and
-//! those whose fields had a time to live; and vector sets.
+//! Samples that only newer servers support: arrays, vector sets, compact hashes and hashes whose fields had a TTL.
+//! Almandine loads the last two as ordinary hashes.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,13 @@ use super::{Content, Contents, Held};
 use crate::process::Identity;
 use crate::resp::Client;
 
-/// Fields of compact hashes: one that is packed, and one that is not.
+/// Field counts of the compact hashes: one packed, one not.
 const COMPACT: [usize; 2] = [5, 600];
-/// Components of vectors.
 const DIMENSIONS: i64 = 9;
-/// Fields of hashes whose fields had a time to live.
+/// Field counts of the hashes whose fields had a TTL.
 const LASTING: [usize; 2] = [3, 520];
 
-/// What [`fill_newer`] has such a server hold.
+/// Returns the contents that [`fill_newer`] creates on the given server.
 pub fn newer_samples(identity: &Identity) -> Contents {
     let compact = COMPACT.iter().filter(|_| has_compact_hashes(identity));
     let lasting = LASTING.iter().filter(|_| has_field_expiry(identity));
@@ -30,7 +29,7 @@ pub fn newer_samples(identity: &Identity) -> Contents {
     held.chain(vector_sets(identity)).collect()
 }
 
-/// Arrays of texts and numbers, full ones and others, if the server has arrays.
+/// Returns dense and sparse arrays of strings and numbers, if the server supports arrays.
 pub fn arrays(identity: &Identity) -> Contents {
     if identity.family != "redis" || identity.version < (8, 8) {
         return Contents::new();
@@ -70,7 +69,7 @@ pub fn arrays(identity: &Identity) -> Contents {
     held.into()
 }
 
-/// Path hashes: one with many paths, and one with many fields of a path.
+/// Returns one path hash with many paths and one with many fields per path.
 pub fn path_hashes() -> Contents {
     let fields = |count: usize| {
         let fields = (0..count).map(|n| (format!("field{n}").into(), format!("{n}").into()));
@@ -95,12 +94,12 @@ pub fn path_hashes() -> Contents {
     held.into()
 }
 
-/// Vector sets of each kind, if the server has them and can list their elements.
+/// Returns a vector set for each quantization, if the server can list vector set elements.
 pub fn vector_sets(identity: &Identity) -> Contents {
     if identity.family != "redis" || identity.version < (8, 8) {
         return Contents::new();
     }
-    // Vectors that come back as they were given: the longest component is what a byte can hold.
+    // The largest component is 127, so that the vectors survive 8-bit quantization.
     let component = |n: i64, at: i64| match at == n % DIMENSIONS {
         true => 127,
         false => (n * 7 + at * 31) % 253 - 126,
@@ -134,16 +133,16 @@ pub fn vector_sets(identity: &Identity) -> Contents {
     all.into()
 }
 
-/// The command that makes a key that no node of ours has a place for: the matrix of the vector set is too large.
+/// Returns a command that creates a vector set whose projection matrix is too large for Almandine.
 pub fn foreign_vector_set(name: &str) -> String {
     let vector = " 1".repeat(4097);
     format!("VADD {name} REDUCE 4097 VALUES 4097{vector} element")
 }
 
-/// Makes a server hold these hashes by commands that older ones do not have.
+/// Creates the samples that the server supports.
 ///
 /// # Panics
-/// If it refuses a command.
+/// If a command fails.
 pub fn fill_newer(client: &mut Client, identity: &Identity) {
     fill_compact(client, identity);
     fill_lasting(client, identity);
@@ -151,7 +150,7 @@ pub fn fill_newer(client: &mut Client, identity: &Identity) {
     fill(client, &vector_sets(identity));
 }
 
-/// Makes a server hold compact hashes, if it has them.
+/// Creates compact hashes, if the server supports them.
 fn fill_compact(client: &mut Client, identity: &Identity) {
     ok(client, &["SELECT", "0"]);
     for count in COMPACT {
@@ -169,7 +168,7 @@ fn fill_compact(client: &mut Client, identity: &Identity) {
     }
 }
 
-/// Makes a server hold hashes whose fields had a time to live, if it has such.
+/// Creates hashes whose fields had a TTL, if the server supports field expiry.
 fn fill_lasting(client: &mut Client, identity: &Identity) {
     for count in LASTING {
         if !has_field_expiry(identity) {

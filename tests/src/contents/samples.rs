@@ -1,4 +1,4 @@
-//! Keys of every type in every encoding, with a few of everything around each threshold.
+//! Sample keys of every type and encoding, with sizes on both sides of each encoding threshold.
 
 use almandine_storage::Rng;
 
@@ -11,7 +11,7 @@ pub const LIBRARY: &str =
 /// The year 3021.
 const FAR: i64 = 33_177_117_420_000;
 
-/// The same keys at every call.
+/// Returns the sample keys, which are deterministic.
 pub fn samples() -> Contents {
     let mut all = Contents::new();
     let mut put = |db: usize, name: &[u8], content: Content, expire_at: Option<i64>| {
@@ -85,7 +85,7 @@ const KINDS: [(&str, Make); 4] = [
     }),
 ];
 
-/// What a collection is made of.
+/// The kind of element in a sample collection.
 #[derive(Debug, Clone, Copy)]
 enum Element {
     Int,

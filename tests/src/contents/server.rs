@@ -1,17 +1,17 @@
-//! Commands that make contents, and replies that tell them.
+//! Loads `Contents` into a server and reads them back.
 
 use std::collections::BTreeMap;
 
 use super::{Content, Contents, Held, StreamContent};
 use crate::resp::{Client, Value};
 
-/// Arguments of one command that fills a collection.
+/// Maximum arguments per command when filling a collection.
 const CHUNK: usize = 200;
 
-/// Makes a server hold `contents` beside what it holds already.
+/// Adds `contents` to a server's keyspace.
 ///
 /// # Panics
-/// If it refuses a command.
+/// If a command fails.
 pub fn fill(client: &mut Client, contents: &Contents) {
     for ((db, name), held) in contents {
         ok(client, &[b"SELECT", db.to_string().as_bytes()]);
@@ -33,7 +33,7 @@ pub(super) fn ok<A: AsRef<[u8]>>(client: &mut Client, command: &[A]) -> Value {
     reply
 }
 
-/// The commands that make `name` hold `content`.
+/// Returns the commands that create key `name` with `content`.
 fn commands(name: &[u8], content: &Content) -> Vec<Vec<Vec<u8>>> {
     let (command, arguments): (&str, Vec<Vec<u8>>) = match content {
         Content::VectorSet(kept, elements) => {
@@ -98,10 +98,10 @@ fn commands(name: &[u8], content: &Content) -> Vec<Vec<Vec<u8>>> {
         .collect()
 }
 
-/// Everything that a server holds in its first sixteen databases. Keys that expire while they are read are left out.
+/// Reads all keys in the first 16 databases, skipping any that expire meanwhile.
 ///
 /// # Panics
-/// If it answers something else than it should.
+/// On an unexpected reply.
 pub fn held_by(client: &mut Client) -> Contents {
     let mut all = Contents::new();
     for db in 0..16 {
@@ -122,7 +122,7 @@ pub fn held_by(client: &mut Client) -> Contents {
     all
 }
 
-/// What a key holds; none if there is none.
+/// Reads a key's value, or returns `None` if it does not exist.
 fn content(client: &mut Client, name: &[u8]) -> Option<Content> {
     let kind = ok(client, &[b"TYPE", name]).text().expect("a type");
     let mut list = |command: &[&str]| {
@@ -209,7 +209,7 @@ fn vector_set(client: &mut Client, name: &[u8]) -> Content {
     Content::VectorSet(kept, held.collect())
 }
 
-/// A place of an array; there is none behind the last one.
+/// Parses an array index. Nil (past the last index) becomes `u64::MAX`.
 fn unsigned(place: &Value) -> u64 {
     match place {
         Value::Integer(place) => place.unsigned_abs(),

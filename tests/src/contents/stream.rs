@@ -1,4 +1,4 @@
-//! Streams as values that can be compared: entries, numbers, groups with what is pending.
+//! Comparable stream contents: entries, counters, consumer groups and pending entries.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,14 @@ use almandine_storage::{StrRef, Stream, Thresholds};
 use super::server::ok;
 use crate::resp::{Client, Value};
 
-/// Names with their values.
+/// Field-value pairs.
 type Fields = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// See the module.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct StreamContent {
     /// In the order of their IDs.
     pub entries: Vec<(Id, Fields)>,
-    /// The ID that was given last.
+    /// The last generated ID.
     pub last_id: Id,
     /// The highest ID of an entry that was deleted.
     pub max_deleted_id: Id,
@@ -26,14 +25,14 @@ pub struct StreamContent {
     pub groups: BTreeMap<Vec<u8>, GroupContent>,
 }
 
-/// A group of consumers.
+/// A consumer group.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct GroupContent {
     /// The last entry that was delivered.
     pub last_id: Id,
-    /// How many were read.
+    /// The `entries-read` counter, if known.
     pub entries_read: Option<u64>,
-    /// What each consumer has not acknowledged: when it was delivered, how often.
+    /// Each consumer's pending entries, with delivery time and count.
     pub consumers: BTreeMap<Vec<u8>, BTreeMap<Id, (i64, u64)>>,
 }
 
@@ -46,8 +45,8 @@ fn words(text: &str) -> Command {
 }
 
 impl StreamContent {
-    /// `count` entries with IDs from 1-1 on, the second of which was deleted if there are more than two, and a group that has
-    /// some of them.
+    /// Returns a stream of `count` entries from ID 1-1, with a group that has some pending. The second entry is deleted
+    /// if `count > 2`.
     pub fn sample(count: u64) -> Self {
         let id = |n: u64| Id {
             ms: 1 + n / 40,
@@ -92,7 +91,7 @@ impl StreamContent {
         content
     }
 
-    /// The commands that make `key` hold this.
+    /// Returns the commands that create this stream at `key`.
     pub(super) fn commands(&self, key: &[u8]) -> Vec<Command> {
         let on = |command: &str, rest: Command| -> Command {
             let mut all = words(command);
@@ -140,7 +139,7 @@ impl StreamContent {
         commands
     }
 
-    /// What a server says that a stream holds.
+    /// Reads a stream from a server with XINFO STREAM FULL.
     pub(super) fn told(client: &mut Client, key: &[u8]) -> Self {
         let told = ok(
             client,
@@ -182,7 +181,7 @@ impl StreamContent {
         }
     }
 
-    /// What a value of ours holds.
+    /// Converts from the storage type.
     pub(super) fn of(stream: &Stream) -> Self {
         let entries = stream.range(Id::MIN..=Id::MAX).map(|entry| {
             let fields = entry.fields();
@@ -211,7 +210,7 @@ impl StreamContent {
         }
     }
 
-    /// A value of ours that holds this.
+    /// Converts to the storage type.
     pub(super) fn value(&self) -> Stream {
         let (mut stream, limits) = (Stream::default(), Thresholds::default());
         for (id, fields) in &self.entries {
@@ -235,7 +234,7 @@ impl StreamContent {
     }
 }
 
-/// Names and values in turn, as RESP2 tells a map.
+/// A RESP2 map: alternating names and values.
 struct Map(Vec<Value>);
 
 impl Map {

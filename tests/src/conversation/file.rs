@@ -1,4 +1,4 @@
-//! A conversation file: sections of steps.
+//! Parses a transcript file into sections and steps.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -11,29 +11,28 @@ use crate::resp::Protocol;
 /// A parsed file.
 #[derive(Debug)]
 pub struct Conversation {
-    /// Where it came from.
     pub path: PathBuf,
     /// In the order of the file.
     pub sections: Vec<Section>,
-    /// The source.
+    /// The source lines.
     pub(super) lines: Vec<String>,
 }
 
 /// Steps that start with an empty server and new connections.
 #[derive(Debug)]
 pub struct Section {
-    /// What follows `# resp2:`; empty if nothing.
+    /// The text after `# resp2:`, possibly empty.
     pub title: String,
     /// The protocol that its header names.
     pub protocol: Protocol,
-    /// Of the file and of the section.
+    /// Rules from both the file header and the section.
     pub(super) limits: Vec<Limit>,
     pub(super) steps: Vec<Step>,
-    /// Line numbers of the header (or of the first line) and of what follows the section, from 0.
+    /// The section's zero-based, half-open line range, including its header.
     pub(super) span: (usize, usize),
 }
 
-/// What keeps a section from being compared with some server.
+/// A directive that skips a section for some servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Limit {
     /// `# since 7.2`
@@ -42,7 +41,7 @@ pub(super) enum Limit {
     Differs { server: String, reason: String },
 }
 
-/// One thing to do. Lines are counted from 0.
+/// A request or an expected reply. `line` is zero-based.
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) client: String,
@@ -63,14 +62,12 @@ pub(super) enum Action {
     },
 }
 
-/// Why a file cannot be read.
+/// An unreadable or malformed transcript file.
 #[derive(Debug)]
 pub struct BadFile {
-    /// Which.
     pub path: PathBuf,
-    /// Which line, from 1.
+    /// One-based line number.
     pub line: usize,
-    /// Why.
     pub reason: String,
 }
 
@@ -115,8 +112,8 @@ impl Conversation {
         })
     }
 
-    /// The sections to be played over `protocol`: those of its own, and RESP2 sections that have no RESP3 section of the
-    /// same title.
+    /// Returns the sections to run over `protocol`. For RESP3 these include RESP2 sections without a RESP3 section of
+    /// the same title.
     pub fn sections_for(&self, protocol: Protocol) -> impl Iterator<Item = &Section> {
         let has_own = move |title: &str| {
             let own = |section: &&Section| section.protocol == Protocol::Resp3;
@@ -128,7 +125,7 @@ impl Conversation {
         })
     }
 
-    /// A step with the same number in both that cannot be: a request whose reply nobody awaits.
+    /// Returns an error for the first request that has no expected reply.
     pub fn unanswered(&self) -> Option<BadFile> {
         let (line, request) = self.sections.iter().find_map(Section::unanswered)?;
         Some(BadFile {
@@ -140,7 +137,7 @@ impl Conversation {
 }
 
 impl Section {
-    /// Why this section is not to be played against `server`, if so.
+    /// Returns the reason to skip this section for `server`, if any.
     pub fn skipped_for(&self, server: &Identity) -> Option<String> {
         self.limits.iter().find_map(|limit| limit.skips(server))
     }
@@ -172,7 +169,7 @@ impl Limit {
     fn skips(&self, server: &Identity) -> Option<String> {
         match self {
             Limit::Since(_) if server.family == "almandine" => None,
-            // Valkey's numbers went their own way after 7.2.
+            // Valkey's version numbers diverge from Redis's after 7.2.
             Limit::Since(since) if server.family == "valkey" => {
                 (*since > (7, 2)).then(|| format!("since {}.{}", since.0, since.1))
             }
@@ -302,7 +299,7 @@ fn marks(line: &str) -> Option<(&str, char, &str)> {
     (sign == '<' || sign == '>').then(|| (&line[..at], sign, &line[at + 1..]))
 }
 
-/// Takes `~`, `~2` or `?` and the blank after it from the beginning of an expectation.
+/// Strips a leading `~`, `~2` or `?` and the following space from an expectation.
 fn comparison_mark(text: &str) -> Result<(Comparison, &str), String> {
     let (mark, rest) = match text.split_once(' ') {
         Some((mark, rest)) => (mark, rest),

@@ -1,13 +1,13 @@
-//! Conversations: what clients say and what the server must answer, as text files. The format is in `README.md` of this
-//! crate.
+//! Transcript tests: requests and expected replies, stored as text files. The format is described in this crate's
+//! `README.md`.
 //!
 //! ```text
-//!   words.rs    a line of redis-cli <-> arguments
-//!   shape.rs    a reply as indented lines; equality, order-free equality, patterns
+//!   words.rs    a redis-cli line <-> arguments
+//!   shape.rs    a reply as indented lines; exact, unordered and pattern comparison
 //!   file.rs     a file -> sections -> steps
-//!   play.rs     plays the steps against a server
-//!   rewrite.rs  writes the server's answers back into the file
-//!   suite.rs    many files against one server
+//!   session.rs  runs a section against a server
+//!   rewrite.rs  writes the server's replies back into the file
+//!   suite.rs    runs many files against one server
 //! ```
 
 mod file;

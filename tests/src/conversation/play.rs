@@ -1,4 +1,4 @@
-//! Plays a section against a server.
+//! Runs a transcript section against a server.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,11 +18,9 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct Mismatch {
     /// Line of the request or of the expectation in the file, from 1.
     pub line: usize,
-    /// What the client said last.
+    /// The client's last request.
     pub request: String,
-    /// Lines.
     pub expected: Vec<String>,
-    /// Lines.
     pub actual: Vec<String>,
 }
 
@@ -39,7 +37,7 @@ impl fmt::Display for Mismatch {
     }
 }
 
-/// Longer lines are cut when shown.
+/// Longer lines are truncated in messages.
 const SHOWN_MAX: usize = 400;
 
 fn shortened(line: &str) -> String {
@@ -49,25 +47,26 @@ fn shortened(line: &str) -> String {
     }
 }
 
-/// What the server answered to one step.
+/// The server's reply for one step.
 pub(super) struct Answer {
     /// Index of the step.
     pub(super) step: usize,
     pub(super) shape: Shape,
-    /// Further replies that had come by then, to a request that nobody awaited.
+    /// Further replies already received for a request without an expectation.
     pub(super) more: Vec<Shape>,
     pub(super) accepted: bool,
 }
 
-/// What a section showed.
+/// The replies collected while running a section.
 pub(super) struct Played {
-    /// One for each step that awaits a reply, and for requests without one if they were asked to be answered.
+    /// One per expectation and, with `record_all`, one per request without an expectation.
     pub(super) answers: Vec<Answer>,
-    /// What is wrong beside the answers.
+    /// Replies still unread at the end of the section.
     pub(super) leftovers: Vec<Mismatch>,
 }
 
-/// Plays `section` on an emptied server. With `answer_all`, a request whose reply nobody awaits is answered as well.
+/// Flushes the server and runs `section`. With `record_all`, also reads the replies to requests that have no
+/// expectation.
 pub(super) fn play(
     section: &Section,
     protocol: Protocol,
@@ -123,7 +122,7 @@ pub(super) fn play(
     Ok(Played { answers, leftovers })
 }
 
-/// The mismatches among `played`.
+/// Returns the mismatches in `result`.
 pub(super) fn mismatches(section: &Section, played: Played) -> Vec<Mismatch> {
     let mut found = Vec::new();
     for answer in played.answers.iter().filter(|answer| !answer.accepted) {
@@ -172,7 +171,7 @@ fn last_request(section: &Section, at: usize) -> String {
 struct Cast<'a> {
     server: &'a Running,
     protocol: Protocol,
-    /// Empties the server and asks it how it is; takes no part in the conversation.
+    /// Flushes the server and queries its state; not part of the transcript.
     control: Client,
     clients: BTreeMap<String, Member>,
 }
@@ -180,7 +179,7 @@ struct Cast<'a> {
 struct Member {
     client: Client,
     protocol: Protocol,
-    /// The protocol that a HELLO asked for whose reply is awaited.
+    /// The protocol requested by a pending HELLO or RESET.
     greeting: Option<Protocol>,
 }
 
@@ -199,8 +198,8 @@ impl Cast<'_> {
         self.clients.get_mut(name).ok_or(ClientError::Closed)
     }
 
-    /// Sends a request. If its reply is awaited `later`, returns when the server has come to know it: others' requests
-    /// that follow in the file must follow in the server.
+    /// Sends a request. If the reply is `deferred`, waits until the server has replied or blocked the client, so that
+    /// requests execute in file order.
     fn send(&mut self, name: &str, request: &[Vec<u8>], later: bool) -> Result<(), ClientError> {
         let blocked_before = match later {
             true => self.info_number("blocked_clients"),
@@ -225,7 +224,7 @@ impl Cast<'_> {
         is_known.then_some(()).ok_or(ClientError::TimedOut)
     }
 
-    /// The request with `@id:b`, `@addr:b` and `@laddr:b` replaced by what the server calls client `b`.
+    /// Replaces `@id:b`, `@addr:b` and `@laddr:b` with the server's values for client `b`.
     fn addressed(&mut self, request: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ClientError> {
         let mut words = Vec::with_capacity(request.len());
         for word in request {
@@ -237,8 +236,8 @@ impl Cast<'_> {
         Ok(words)
     }
 
-    /// A field of client `name` in CLIENT LIST, where its address tells it from the others. The server may accept the
-    /// connection a little later than it is made.
+    /// Returns a CLIENT LIST field of client `name`, found by its address. Retries, because the server may not have
+    /// accepted the connection yet.
     fn client_field(&mut self, field: &str, name: &str) -> Result<String, ClientError> {
         let address = format!(" addr={} ", self.member(name)?.client.local_address()?);
         let find = || {
@@ -255,12 +254,12 @@ impl Cast<'_> {
         wait_for(REPLY_TIMEOUT, find).unwrap_or(Err(ClientError::TimedOut))
     }
 
-    /// The reply where `expected` is expected.
+    /// Reads the next reply, unless `expected` is `(no-reply)`.
     fn awaited(&mut self, name: &str, expected: &Shape) -> Result<Shape, ClientError> {
         if *expected != Shape::word(NO_REPLY) {
             return self.receive(name);
         }
-        // A reply that comes all the same is found when the next one is awaited, or as a leftover.
+        // If a reply does arrive, it fails the next expectation or is reported as a leftover.
         Ok(Shape::word(NO_REPLY))
     }
 
@@ -280,7 +279,7 @@ impl Cast<'_> {
         Ok(Shape::of(&value, member.protocol))
     }
 
-    /// What has come already.
+    /// Returns the replies that have already arrived.
     fn arrived(&mut self, name: &str) -> Result<Vec<Shape>, ClientError> {
         let member = self.member(name)?;
         let mut shapes = Vec::new();
@@ -290,7 +289,7 @@ impl Cast<'_> {
         Ok(shapes)
     }
 
-    /// Replies that nobody awaited.
+    /// Returns a mismatch for each unread reply.
     fn leftovers(&mut self, section: &Section) -> Vec<Mismatch> {
         let mut found = Vec::new();
         for (name, member) in &mut self.clients {
@@ -306,8 +305,8 @@ impl Cast<'_> {
         found
     }
 
-    /// Closes all connections. Where there were several, waits until the server has noticed: one that is still blocked
-    /// would take part in the next section.
+    /// Closes all connections. If there were several, waits until the server notices, so that no blocked client leaks
+    /// into the next section.
     fn leave(&mut self, connected: i64) {
         let several = self.clients.len() > 1;
         self.clients.clear();
@@ -318,7 +317,7 @@ impl Cast<'_> {
         }
     }
 
-    /// A number of INFO clients; 0 if the server does not tell.
+    /// Returns a numeric field of INFO clients, or 0 if it is unavailable.
     fn info_number(&mut self, field: &str) -> i64 {
         let info = self.control.call(&["INFO", "clients"]);
         let text = info.ok().and_then(|info| info.text()).unwrap_or_default();
@@ -333,9 +332,9 @@ fn placeholder(word: &str) -> Option<(&str, &str)> {
     matches!(field, "id" | "addr" | "laddr").then_some((field, name))
 }
 
-/// What stands for a connection that the server closes.
+/// The expectation that the server closes the connection.
 const CLOSED: &str = "(closed)";
-/// What stands for a request without a reply.
+/// The expectation that a request gets no reply.
 const NO_REPLY: &str = "(no-reply)";
 
 fn greeting(request: &[Vec<u8>], now: Protocol) -> Option<Protocol> {

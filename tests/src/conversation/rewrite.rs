@@ -1,4 +1,4 @@
-//! Writes the server's answers back into the file.
+//! Updates a transcript with the server's actual replies.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use super::shape::Comparison;
 use crate::process::Running;
 use crate::resp::{ClientError, Protocol};
 
-/// The text of `conversation` with the answers of `server`. Answers that are accepted keep their form. A RESP2 section
-/// whose answers are different in RESP3 gets a RESP3 section after it.
+/// Returns the text of `transcript` with the replies of `server`. Matching expectations are kept as written. A RESP2
+/// section whose replies differ in RESP3 gets a RESP3 copy after it.
 pub fn rewritten(conversation: &Conversation, server: &Running) -> Result<String, ClientError> {
     let mut edits = Edits::default();
     for section in &conversation.sections {
@@ -17,7 +17,7 @@ pub fn rewritten(conversation: &Conversation, server: &Running) -> Result<String
         edits.answers(section, &played.answers);
     }
     let text = edits.apply(&conversation.lines);
-    // The second pass starts from what RESP2 said.
+    // The second pass starts from the updated RESP2 replies.
     let Ok(conversation) = Conversation::parse(&conversation.path, &text) else {
         return Ok(text);
     };
@@ -31,7 +31,7 @@ pub fn rewritten(conversation: &Conversation, server: &Running) -> Result<String
     Ok(edits.apply(&conversation.lines))
 }
 
-/// Titles of RESP2 sections that are played in RESP3 too and should not.
+/// Returns the titles of RESP2 sections that also run over RESP3 and fail there.
 fn titles_to_double(
     conversation: &Conversation,
     server: &Running,
@@ -49,12 +49,12 @@ fn titles_to_double(
     Ok(titles)
 }
 
-/// Changes of lines, by the line where they are.
+/// Edits, keyed by line index.
 #[derive(Default)]
 struct Edits {
-    /// Lines that come before the line.
+    /// Lines to insert before the index.
     inserted: BTreeMap<usize, Vec<String>>,
-    /// What stands for the lines from here to before the number.
+    /// The exclusive end of the replaced range, and its new lines.
     replaced: BTreeMap<usize, (usize, Vec<String>)>,
 }
 

@@ -1,9 +1,9 @@
-//! A reply as lines, elements indented by two: how files write it, how it is compared.
+//! The text form of a reply, with nested elements indented by two spaces, and its comparison.
 
 use super::words::{quote, quoted};
 use crate::resp::{Protocol, Value};
 
-/// A reply, or what is expected of one: its first line and its parts.
+/// An actual or expected reply: its first line and its nested elements.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shape {
     head: String,
@@ -13,17 +13,17 @@ pub struct Shape {
 /// How an expectation is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparison {
-    /// `<`: to the byte.
+    /// `<`: byte for byte.
     Exact,
     /// `<~`: the elements of each aggregate in any order, taken in groups of this size (`<~2`: pairs stay together).
     AnyOrder(usize),
-    /// `<?`: lines with `{any}`, `{int}`, `{hex}`, `{num}`; a last line `...` stands for all that follow.
+    /// `<?`: lines may contain `{any}`, `{int}`, `{hex}` and `{num}`; a final `...` matches all remaining lines.
     Pattern,
 }
 
 impl Shape {
-    /// The shape of a reply that was received over `protocol`. A null that does not belong into that protocol gets a
-    /// name of its own, so that it is equal to nothing that a file expects.
+    /// Converts a reply received over `protocol`. A null from the wrong protocol gets a distinct name, so that it
+    /// matches no expectation.
     pub fn of(value: &Value, protocol: Protocol) -> Shape {
         let nested = |values: &[Value]| values.iter().map(|v| Shape::of(v, protocol)).collect();
         let pairs = |pairs: &[(Value, Value)]| -> Vec<Shape> {
@@ -66,7 +66,7 @@ impl Shape {
         }
     }
 
-    /// A shape without parts: for what happens instead of a reply.
+    /// Returns a leaf for a pseudo-reply such as `(closed)`.
     pub fn word(word: &str) -> Shape {
         Shape {
             head: word.to_owned(),
@@ -74,7 +74,8 @@ impl Shape {
         }
     }
 
-    /// Reads one shape from the beginning of `lines` (without the marks of the file): the shape and its number of lines.
+    /// Parses one shape from the start of `lines`, which have no `<` prefixes. Also returns the number of lines
+    /// consumed.
     pub fn parse(lines: &[&str]) -> Result<(Shape, usize), String> {
         let mut used = 0;
         let shape = parse_at(lines, 0, &mut used)?;
@@ -88,7 +89,7 @@ impl Shape {
         lines
     }
 
-    /// Whether `actual` is what this expectation allows.
+    /// Returns whether `actual` matches this expectation.
     pub fn accepts(&self, actual: &Shape, comparison: Comparison) -> bool {
         match comparison {
             Comparison::Exact => self == actual,
@@ -97,8 +98,8 @@ impl Shape {
         }
     }
 
-    /// How many elements a head of an aggregate announces, in parts; `None` for other heads. A pattern of any number has
-    /// parts up to its `...`.
+    /// Returns the number of parts that follow an aggregate header, or `None` for a scalar. An `{int}` count is
+    /// unbounded and ends at `...`.
     fn announced_parts(head: &str) -> Option<usize> {
         let count: usize = match head.get(1..)? {
             "{int}" => usize::MAX,
@@ -123,9 +124,9 @@ impl Shape {
         let mut parts: Vec<Shape> = self.parts.iter().map(|part| part.sorted(group)).collect();
         let group = match self.head.as_bytes().first() {
             Some(b'%') => 2,
-            // An attribute's parts are pairs and a value: they keep their places.
+            // An attribute's pairs and value keep their order.
             Some(b'|') => parts.len().max(1),
-            // Pairs are pairs of plain values; rows of a table stay rows.
+            // Only scalars are grouped; nested aggregates are sorted individually.
             _ if self.parts.iter().any(|part| !part.parts.is_empty()) => 1,
             _ => group,
         };
@@ -147,8 +148,7 @@ fn aggregate(sign: char, count: usize, parts: Vec<Shape>) -> Shape {
     }
 }
 
-/// Text that a file shows without quotes: what is not printable is escaped, and so are blanks at the end, which editors
-/// like to remove.
+/// Formats unquoted text. Escapes unprintable bytes, and trailing spaces because editors strip them.
 fn plain(text: &[u8]) -> String {
     let end = text.trim_ascii_end().len();
     let mut out = String::with_capacity(text.len());
@@ -187,7 +187,7 @@ fn parse_at(lines: &[&str], indent: usize, used: &mut usize) -> Result<Shape, St
     Ok(Shape { head, parts })
 }
 
-/// The one way in which a head is written.
+/// Normalizes the quoting and escaping of a line.
 fn canonical(text: &str) -> Result<String, String> {
     let canonical = match text.as_bytes().first() {
         None => return Err("an empty line where a reply should be".to_owned()),
@@ -218,7 +218,7 @@ fn accepts_lines(pattern: &[String], actual: &[String]) -> bool {
     }
 }
 
-/// Whether `text` is `pattern` with its holes filled.
+/// Returns whether `text` matches `pattern` with its wildcards.
 fn accepts_line(pattern: &str, text: &str) -> bool {
     let Some((hole, at)) = HOLES
         .iter()

@@ -1,4 +1,4 @@
-//! Many files against one server.
+//! Runs many transcript files against one server.
 
 use std::fmt;
 use std::fs;
@@ -11,14 +11,14 @@ use super::rewrite::rewritten;
 use crate::process::{Identity, Running, Start, StartError};
 use crate::resp::Protocol;
 
-/// What a suite showed.
+/// The results of a suite.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Sections that went as written.
+    /// Number of sections that passed.
     pub passed: usize,
-    /// Sections that this server is not compared in, with the reason.
+    /// Skipped sections, with the reason.
     pub skipped: Vec<String>,
-    /// One text for each file, section or request that did not go as written.
+    /// A message for each failed file, section or request.
     pub failures: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// A server on which conversations are played one after the other.
+/// Runs transcripts sequentially on one server.
 pub struct Stage {
     start: Start,
     server: Running,
@@ -56,12 +56,12 @@ impl Stage {
         })
     }
 
-    /// Which server plays.
+    /// Returns the server's family and version.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Plays the file at `path` over `protocol`.
+    /// Runs the file at `path` over `protocol`.
     pub fn play_file(&mut self, path: &Path, protocol: Protocol, report: &mut Report) {
         let conversation = match Conversation::read(path) {
             Ok(conversation) => conversation,
@@ -100,7 +100,7 @@ impl Stage {
         }
     }
 
-    /// Rewrites the file at `path` with this server's answers. `true` if that changed it.
+    /// Updates the file at `path` with this server's replies. Returns whether it changed.
     pub fn rewrite_file(&mut self, path: &Path) -> io::Result<bool> {
         let conversation = Conversation::read(path).map_err(io::Error::other)?;
         let text = rewritten(&conversation, &self.server).map_err(io::Error::other)?;
@@ -111,12 +111,12 @@ impl Stage {
         Ok(changed)
     }
 
-    /// What the server has logged.
+    /// Returns the server's log.
     pub fn log(&self) -> String {
         self.server.log()
     }
 
-    /// A server that has died is a failure, and the rest of the conversations deserve another one.
+    /// If the server has exited, records a failure and starts a new one for the remaining transcripts.
     fn raise_the_dead(&mut self, report: &mut Report) {
         let Some(status) = self.server.wait_for_end() else {
             return;
@@ -137,7 +137,7 @@ impl Stage {
     }
 }
 
-/// The conversation files at or below `path`, sorted.
+/// Returns the transcript files at or below `path`, sorted.
 pub fn files_below(path: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     if path.is_file() {

@@ -1,9 +1,8 @@
-//! A line as one types it into redis-cli, to arguments and back.
+//! Converts between redis-cli command lines and argument lists.
 
 use almandine_protocol::quoting;
 
-/// The arguments of `line`, which redis-cli's rules separate: blanks, `"a\x00b"`, `'a'`. Beyond those, `"ab"*3` repeats.
-/// The error says what is wrong.
+/// Splits `line` by redis-cli's rules: whitespace, `"a\x00b"` and `'a'`. As an extension, `"ab"*3` repeats a string.
 pub fn split(line: &str) -> Result<Vec<Vec<u8>>, String> {
     let mut words = Vec::new();
     let mut rest = line.as_bytes();

@@ -1,6 +1,7 @@
-//! The model of the disk: files and directories with every operation on them, from which it tells what may be left of them
-//! at any cut. Of a file the dice decide for each sector of 512 bytes how many of the writes that were not synced have
-//! reached it; of a directory, how many of the changes of names, in their order, as a journal of the file system has them.
+//! A disk model that derives the possible post-crash states from recorded operations.
+//!
+//! Each 512-byte sector of a file keeps a random prefix of its unsynced writes. Each directory keeps a random prefix of
+//! its unsynced changes, as with a journaling file system.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -16,7 +17,7 @@ use super::trace::{Arg, Call};
 const SECTOR: usize = 512;
 const STANDARD_OUTPUT: u64 = 1;
 
-/// The operations of a process, by what they were done to.
+/// A process's operations, grouped by file or directory.
 #[derive(Debug)]
 pub(super) struct Recording {
     /// The first is the root.
@@ -32,7 +33,7 @@ struct Node {
     is_dir: bool,
     operations: Vec<Operation>,
     syncs: Vec<Sync>,
-    /// While the calls are read: the entries now.
+    /// The current directory entries, used while reading the trace.
     entries: BTreeMap<OsString, usize>,
 }
 
@@ -59,7 +60,7 @@ struct Sync {
     is_data_only: bool,
 }
 
-/// What the process has said.
+/// A `begin N` or `done N` line printed by the writer.
 #[derive(Debug)]
 struct Mark {
     line: usize,
@@ -73,17 +74,17 @@ enum Said {
     Done,
 }
 
-/// What must be there.
+/// The range of commits that recovery may end at.
 #[derive(Debug)]
 pub(super) struct Promised {
     /// The last commit that was acknowledged.
     pub(super) acknowledged: u64,
-    /// The last that was begun.
+    /// The last commit that was started.
     pub(super) begun: u64,
 }
 
 impl Recording {
-    /// What `calls` did below `root`.
+    /// Extracts the operations under `root` from `calls`.
     pub(super) fn of(calls: &[Call], root: &Path) -> Result<Recording, String> {
         let mut reader = Reader {
             root: root.to_owned(),
@@ -108,12 +109,12 @@ impl Recording {
         })
     }
 
-    /// A moment for the machine to die: before the call on this line ends.
+    /// Returns a random trace line. The crash happens before the call on that line completes.
     pub(super) fn any_cut(&self, rng: &mut Rng) -> usize {
         rng.below(self.end + 1)
     }
 
-    /// What the process had said by then.
+    /// Returns the last commits acknowledged and started before `crash_point`.
     pub(super) fn promised(&self, cut: usize) -> Promised {
         let last = |said: Said| {
             let marks = self.marks.iter().take_while(|mark| mark.line < cut);
@@ -129,7 +130,7 @@ impl Recording {
         }
     }
 
-    /// Writes into the empty directory `into` what a disk of this kind may hold after `cut`. Returns how much was forgotten.
+    /// Writes a possible post-crash state to the empty directory `into`. Returns the number of dropped writes.
     pub(super) fn image(
         &self,
         cut: usize,
@@ -189,7 +190,7 @@ impl Recording {
 }
 
 impl Node {
-    /// The operations that a crash at `cut` cannot undo, and those that it can.
+    /// Splits the operations before `crash_point` into durable and volatile ones.
     fn split(&self, cut: usize, disk: DiskKind) -> (Vec<&Operation>, Vec<&Operation>) {
         let counts = |sync: &&Sync| disk == DiskKind::Honest || !sync.is_data_only;
         let syncs = self.syncs.iter().filter(|sync| sync.ended < cut);
@@ -199,7 +200,7 @@ impl Node {
     }
 }
 
-/// How many of `count` operations have happened.
+/// Chooses how many of `count` unsynced operations reached the disk.
 fn kept(count: usize, eagerness: usize, rng: &mut Rng) -> usize {
     match eagerness {
         0 => 0,
@@ -208,7 +209,7 @@ fn kept(count: usize, eagerness: usize, rng: &mut Rng) -> usize {
     }
 }
 
-/// What a file may hold. Lengths follow each other in their order; each sector stands for itself.
+/// Returns a file's possible contents. Length changes persist in order; sectors persist independently.
 fn content(
     sure: &[&Operation],
     unsure: &[&Operation],
@@ -277,12 +278,12 @@ fn write(bytes: &mut Vec<u8>, change: &Change) {
     }
 }
 
-/// Follows the calls, so that paths can be told from each other at any time.
+/// Replays the trace, tracking which inode each path refers to.
 struct Reader {
     root: PathBuf,
     nodes: Vec<Node>,
     marks: Vec<Mark>,
-    /// Where descriptors write next.
+    /// The write offset of each file descriptor.
     offsets: BTreeMap<u64, usize>,
 }
 
@@ -422,7 +423,7 @@ impl Reader {
         });
     }
 
-    /// Elsewhere anything may happen.
+    /// Handles an unknown path, which is an error only under the root.
     fn missing(&self, path: &Path) -> Result<(), String> {
         match path.starts_with(&self.root) {
             true => Err(format!("{} is not known", path.display())),
@@ -437,7 +438,6 @@ impl Reader {
             .try_fold(0, |node, name| self.nodes[node].entries.get(name).copied())
     }
 
-    /// The directory that `path` is in, and its name there.
     fn place(&self, path: &Path) -> Option<(usize, OsString)> {
         let dir = self.find(path.parent()?)?;
         Some((dir, path.file_name()?.to_owned()))

@@ -1,4 +1,5 @@
-//! `kill -9` of a process that commits, again and again: it must open its vault again and find what it had acknowledged.
+//! Repeatedly kills a committing process with `kill -9`. It must reopen its metadata store and find every acknowledged
+//! commit.
 
 use std::fmt;
 use std::io::{BufRead, BufReader};
@@ -10,16 +11,16 @@ use almandine_storage::Rng;
 use super::Place;
 use super::writer::WRITER;
 
-/// What is played.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Kills {
     /// How often the process is killed.
     pub times: usize,
-    /// Decides the commits and the moments.
+    /// Seed for the commits and the kill times.
     pub seed: u64,
 }
 
-/// What was seen; all of it right.
+/// Statistics of a successful run.
 #[derive(Debug, Default)]
 pub struct KillsReport {
     /// How often the process was killed.
@@ -41,10 +42,10 @@ impl fmt::Display for KillsReport {
     }
 }
 
-/// Plays `plan`; `program` is the binary of this crate, which writes.
+/// Runs `plan`, using this crate's binary `program` as the writer.
 ///
 /// # Errors
-/// The vault did not open, or what was acknowledged is gone.
+/// Fails if the store does not open or has lost an acknowledged commit.
 pub fn kill_again_and_again(plan: &Kills, program: &Path) -> Result<KillsReport, String> {
     let place = Place::new().map_err(|error| format!("no directory: {error}"))?;
     let mut rng = Rng::new(plan.seed);
@@ -62,7 +63,7 @@ pub fn kill_again_and_again(plan: &Kills, program: &Path) -> Result<KillsReport,
             .map_err(|error| format!("{}: {error}", program.display()))?;
         let output = child.stdout.take().ok_or("no standard output")?;
         let mut lines = BufReader::new(output).lines();
-        // Some are killed while they open.
+        // With zero lines, the process is killed while it opens the store.
         let mut left = rng.below(120);
         while left > 0 {
             let Some(Ok(line)) = lines.next() else {

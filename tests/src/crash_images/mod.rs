@@ -1,10 +1,11 @@
-//! The vault on a disk that forgets what was not synced: the system calls of a process that commits are recorded, cut anywhere,
-//! and turned into what the disk may hold if the machine dies there. Every such image must open, with everything that was
-//! acknowledged before the cut.
+//! Power-loss tests for the metadata store.
+//!
+//! The system calls of a committing process are recorded, truncated at a random point and turned into a disk image that
+//! lacks some unsynced writes. Every image must open and contain all commits acknowledged before the crash point.
 //!
 //! ```text
 //!   writer.rs ──strace──▶ trace.rs ──operations──▶ disk.rs ──images──▶ mod.rs opens and compares
-//!   kills.rs  the same writer, killed
+//!   kills.rs  runs the same writer under `kill -9`
 //! ```
 
 mod disk;
@@ -27,43 +28,42 @@ use self::writer::{State, WRITER, changes, is_left_by, number};
 pub use self::kills::{Kills, KillsReport, kill_again_and_again};
 pub use self::writer::write;
 
-/// Images made of one recording.
+/// Crash images generated from each recording.
 const IMAGES_PER_RECORDING: usize = 250;
 /// Commits in one recording.
 const COMMITS: u64 = 250;
 
-/// What is played.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// How many images are made and opened.
     pub count: usize,
-    /// Decides the commits, the cuts, and what the disk forgets.
+    /// Seed for the commits, the crash points and the lost writes.
     pub seed: u64,
-    /// What the disk does.
     pub disk: DiskKind,
-    /// Where the recordings and images of failures are put: the threads of a process are not as fast the next time.
+    /// Where to save failing recordings and images. The seed alone does not reproduce thread timing.
     pub keep: Option<PathBuf>,
 }
 
-/// Whether the disk keeps its promise.
+/// Whether the simulated disk honours syncs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskKind {
-    /// What was synced is there.
+    /// Synced data survives a crash.
     Honest,
-    /// It says that it has synced data and has not: what a vault without its own sync would meet. Losses must show.
+    /// `fdatasync` has no effect, as if the store never called it. The test must detect the loss.
     ForgetsData,
 }
 
-/// What was seen.
+/// Test results.
 #[derive(Debug, Default)]
 pub struct Report {
     /// Images that were opened.
     pub images: usize,
-    /// Of these, those in which nothing was committed yet.
+    /// Images from before the first commit.
     pub unborn: usize,
-    /// Sectors and names that were written and not synced, and that the dice have taken.
+    /// Unsynced sector writes and directory changes that were dropped.
     pub forgotten: u64,
-    /// Images that did not open or had forgotten what was acknowledged.
+    /// Images that did not open or had lost an acknowledged commit.
     pub failures: Vec<String>,
 }
 
@@ -97,10 +97,10 @@ pub fn can_record() -> bool {
     strace.is_ok_and(|status| status.success())
 }
 
-/// Plays `plan`; `program` is the binary of this crate, which writes.
+/// Runs `plan`, using this crate's binary `program` as the writer.
 ///
 /// # Errors
-/// The calls could not be recorded or not be understood. What was lost is in the report.
+/// Fails if the trace cannot be recorded or parsed. Lost commits are listed in the report instead.
 pub fn run(plan: &Plan, program: &Path, mut tell: impl FnMut(&str)) -> Result<Report, String> {
     let (mut report, mut rng) = (Report::default(), Rng::new(plan.seed));
     while report.images < plan.count {
@@ -160,7 +160,7 @@ fn record(program: &Path, place: &Place, seed: u64) -> Result<Recording, String>
     Recording::of(&calls, &root)
 }
 
-/// What the vault holds after commit 0 (none), 1, 2, ...
+/// Returns the expected state after each commit; index 0 is the empty store.
 fn states(seed: u64) -> Vec<State> {
     let mut states = vec![State::new()];
     for number in 1..=COMMITS {
@@ -204,7 +204,7 @@ fn open_image(
     more.map_err(|error| format!("{at}: no commit after it: {}", told(&error)))
 }
 
-/// A moment for the machine to die, and what is left in `into` then: how much was forgotten.
+/// Writes the image for a random crash point to `into`. Returns that point and the number of dropped writes.
 fn make_image(
     recording: &Recording,
     disk: DiskKind,
@@ -215,7 +215,7 @@ fn make_image(
     (cut, recording.image(cut, disk, rng, into))
 }
 
-/// Puts what was recorded and the image that `rng` makes of it into `into`.
+/// Saves the trace and the image that `rng` produces to `into`.
 fn keep_image(
     recording: &Recording,
     disk: DiskKind,
@@ -236,7 +236,7 @@ fn told(error: &dyn std::error::Error) -> String {
     }
 }
 
-/// A directory in memory where there is such a place: thousands of images are synced when they are opened.
+/// A temporary directory, on tmpfs if possible, because opening thousands of images causes many fsyncs.
 #[derive(Debug)]
 struct Place(PathBuf);
 
@@ -254,7 +254,7 @@ impl Place {
         Ok(Place(dir))
     }
 
-    /// Where the calls are written.
+    /// Returns the path of the strace log.
     fn calls(&self) -> PathBuf {
         self.0.join("calls")
     }
@@ -262,7 +262,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // What remains is in memory or in a temporary directory.
+        // Best effort: leftovers are only temporary files.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

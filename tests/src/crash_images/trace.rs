@@ -1,4 +1,4 @@
-//! What `strace -f -y -xx` writes, as calls.
+//! Parses the output of `strace -f -y -xx`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,34 +11,25 @@ pub(super) const CALLS: &str = "openat,open,creat,lseek,write,writev,pwrite64,pw
 /// A call that has succeeded.
 #[derive(Debug)]
 pub(super) struct Call {
-    /// Its name.
     pub(super) name: String,
-    /// What stands between the brackets.
     pub(super) args: Vec<Arg>,
-    /// What it returned: a number.
     pub(super) result: u64,
-    /// The line on which it began.
     pub(super) began: usize,
-    /// The line on which it ended.
     pub(super) ended: usize,
 }
 
-/// An argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Arg {
-    /// A descriptor, and what it stands for.
+    /// A file descriptor and its path.
     File(u64, PathBuf),
     /// `AT_FDCWD`.
     WorkingDirectory,
-    /// A string.
     Bytes(Vec<u8>),
-    /// A number.
     Number(u64),
-    /// Names of flags.
     Words(String),
 }
 
-/// All calls of a log that have succeeded, in the order in which they began.
+/// Returns the successful calls in `log`, in start order.
 pub(super) fn parse(log: &str) -> Result<Vec<Call>, String> {
     let mut halves: BTreeMap<&str, (usize, &str)> = BTreeMap::new();
     let mut calls = Vec::new();
@@ -64,7 +55,7 @@ pub(super) fn parse(log: &str) -> Result<Vec<Call>, String> {
     Ok(calls)
 }
 
-/// None if it has failed.
+/// Parses one call. Returns `None` if the call failed.
 fn call(text: &str, began: usize, ended: usize) -> Result<Option<Call>, String> {
     let strange = || {
         let start: String = text.chars().take(200).collect();
@@ -105,7 +96,7 @@ fn arg(text: &str) -> Option<Arg> {
     })
 }
 
-/// `\x61b` is `ab`: names of pipes are not all written as numbers.
+/// Decodes `\x61b` to `ab`. Pipe names are not fully hex-escaped.
 fn unhex(text: &str) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
     let mut bytes = Vec::with_capacity(text.len() / 4);

@@ -1,4 +1,4 @@
-//! The process that commits, and what its commits must have left: both follow from the seed.
+//! The committing process and its expected states, both derived from the seed.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -7,22 +7,22 @@ use std::path::Path;
 use almandine_storage::Rng;
 use almandine_storage::vault::{Change, Vault};
 
-/// The tool that [`write`] is.
+/// The subcommand that runs [`write`].
 pub(super) const WRITER: &str = "vault-writer";
 /// The key that holds the number of the last commit.
 const NUMBER: &[u8] = b"number";
-/// After so many commits, more or less, the vault is closed and opened again.
+/// Average number of commits between reopenings of the store.
 const OPENED_AGAIN: usize = 25;
 const BALLAST: u64 = 1 << 14;
 
-/// What a vault holds.
+/// The contents of a metadata store.
 pub(super) type State = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Commits to the vault at `dir`, going on where it stands, up to commit `last`, and says `opened N`, `begin N` and `done N` on
-/// standard output.
+/// Resumes committing to the store at `dir` up to commit `last`. Prints `opened N`, `begin N` and `done N` to standard
+/// output.
 ///
 /// # Errors
-/// The vault fails, or holds what no commit has left.
+/// Fails on a store error, or if the contents match no commit.
 pub fn write(dir: &Path, seed: u64, last: u64) -> Result<(), String> {
     let mut vault = open(dir)?;
     let found = vault.load().map_err(|error| error.to_string())?;
@@ -68,12 +68,13 @@ fn dice(seed: u64, number: u64) -> Rng {
     Rng::new(seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-/// Whether commit `number` is made as a log appends an entry: a new key, and the number after it, without a transaction.
+/// Returns whether commit `number` mimics a log append: a new key and then the counter, without a transaction.
 fn is_independent(seed: u64, number: u64) -> bool {
     dice(!seed, number).below(2) == 0
 }
 
-/// Whether `found` is `state`, which commit `number` has left, with or without the entry that the next one begins with.
+/// Returns whether `found` equals `state`, the result of commit `number`, optionally plus the first entry of the next
+/// commit.
 pub(super) fn is_left_by(seed: u64, number: u64, state: &State, found: &State) -> bool {
     let mut begun = state.clone();
     if is_independent(seed, number + 1) {

@@ -1,7 +1,7 @@
-//! Random users for our node and for a peer: both allow and refuse the same, and say so in the same words.
+//! Checks that Almandine and a reference server make the same ACL decisions, with the same messages.
 //!
-//! Each user gets random rules; ACL GETUSER and ACL LIST are compared, then what ACL DRYRUN says of random commands, then what
-//! the user hears who has them run, and what ACL LOG tells of that.
+//! Each user gets random rules. The test compares ACL GETUSER, ACL LIST, ACL DRYRUN of random commands, the replies
+//! when the user runs commands, and ACL LOG.
 
 use std::fmt;
 
@@ -14,9 +14,9 @@ use crate::conversation::words::join;
 use crate::process::{Identity, Server, StartError};
 use crate::resp::{Client, ClientError, Protocol, Value};
 
-/// Commands of one user, asked for without being run.
+/// Commands checked with ACL DRYRUN per user.
 const ASKED: usize = 150;
-/// Commands of one user that are run.
+/// Commands executed per user.
 const RUN: usize = 50;
 const NAME: &str = "probe";
 
@@ -75,7 +75,7 @@ const RULES: &[&str] = &[
     "+command",
     "-command|docs",
 ];
-/// Known to all peers, in all the same categories.
+/// Categories that all reference servers define identically.
 const CATEGORIES: &[&str] = &[
     "keyspace",
     "read",
@@ -142,16 +142,16 @@ const COMMANDS: &[&str] = &[
     "multi",
 ];
 
-/// What a run showed.
+/// The results of an ACL comparison.
 #[derive(Debug)]
 pub struct Decisions {
-    /// Whom our node was compared with.
+    /// The reference server.
     pub peer: Identity,
-    /// How often both were asked, and how many times both refused.
+    /// Number of decisions compared.
     pub count: usize,
-    /// See `count`.
+    /// Number of denials among them.
     pub refused: usize,
-    /// Each with its user.
+    /// Each description includes the user's rules.
     pub differences: Vec<String>,
 }
 
@@ -174,10 +174,10 @@ impl fmt::Display for Decisions {
     }
 }
 
-/// Compares as many decisions as `plan` has commands.
+/// Compares `plan.commands` decisions.
 ///
 /// # Errors
-/// A server does not start, or does not answer.
+/// Fails if a server does not start or reply.
 pub fn compare(plan: &Plan, peer: Server) -> Result<Decisions, StartError> {
     let mut sides = [
         Side::ours(plan.place, Protocol::Resp2)?,
@@ -204,7 +204,7 @@ struct User(Vec<String>);
 impl User {
     fn new(rng: &mut Rng, peer: &Identity) -> User {
         let mut rules = vec!["reset".to_owned(), "on".to_owned(), "nopass".to_owned()];
-        // Who begins with nothing is mostly refused.
+        // Without initial permissions, nearly every command would be denied.
         if rng.below(4) > 0 {
             rules.push("+@all".to_owned());
         }
@@ -252,7 +252,7 @@ impl User {
         if matches!(replies[0], Value::Error(_)) {
             return Ok(());
         }
-        // Redis 7.0 words rules about commands otherwise.
+        // Redis 7.0 formats command rules differently.
         if decisions.peer.version >= (7, 2) {
             for line in [&format!("ACL GETUSER {NAME}"), "ACL LIST"] {
                 let replies = both(sides, |side| side.control().line(line))?;
@@ -303,7 +303,7 @@ impl User {
 }
 
 impl Decisions {
-    /// Compares what `part` leaves of the replies.
+    /// Compares the parts of the replies that `extract` selects.
     fn judge(
         &mut self,
         requests: &[Vec<Vec<u8>>],
@@ -317,7 +317,7 @@ impl Decisions {
             let parts = both.map(part);
             self.refused +=
                 usize::from(matches!(&parts[0], Some(Value::Bulk(_) | Value::Error(_))));
-            // Redis 7.0 has other words.
+            // Redis 7.0 uses different messages.
             let is_same = match self.peer.version >= (7, 2) {
                 true => parts[0] == parts[1],
                 false => parts[0].is_some() == parts[1].is_some(),
@@ -330,7 +330,7 @@ impl Decisions {
 }
 
 impl Decisions {
-    /// Where a peer allows what it should not, or has other rules.
+    /// Returns whether the peer has a known bug or different rules for this request.
     fn is_tolerated(&self, request: &[Vec<u8>]) -> bool {
         let asked = request.iter().position(|word| word == NAME.as_bytes());
         let request = &request[asked.map_or(0, |asked| asked + 1)..];
@@ -355,18 +355,18 @@ impl Decisions {
             word.eq_ignore_ascii_case(b"store") || word.eq_ignore_ascii_case(b"storedist")
         };
         let targets = request.iter().filter(is_target).count();
-        // Without sources the target was no key for anybody but Redis 8.10.
+        // Without sources, only Redis 8.10 treats the destination as a key.
         (is(&["pfmerge"]) && request.len() == 2 && !is_newest)
-            // They have no MOVE REPLACE and no SISMEMBER XX, so the number of arguments is wrong before anybody asks who may.
+            // Peers lack MOVE REPLACE and SISMEMBER XX, so their arity check fails before the ACL check.
             || (is(&["move", "sismember"]) && request.len() > 3)
-            // They took what stands behind STORE for one more option if it is called like one.
+            // Older peers mistake a STORE destination that is named like an option for that option.
             || (is(&["sort"]) && !is_newest && stores_to_an_option())
-            // Redis before 8.10 sees keys where XREAD is no XREAD.
+            // Redis before 8.10 extracts keys from a malformed XREAD.
             || (is(&["xread", "xreadgroup"]) && self.peer.version < (8, 10))
-            // They take the first of two targets for the one that is written, which is the last.
+            // Peers check the first of two destinations but write to the last.
             || (is(&["georadius", "georadiusbymember"]) && targets > 1)
-            // Valkey 9.1.0 does not ask for the selected database, takes HGETEX without options for a read, and sees keys where XREAD
-            // is no XREAD.
+            // Valkey 9.1.0 does not check the selected database, treats HGETEX without options as a read, and extracts
+            // keys from a malformed XREAD.
             || (is(&["copy", "move", "hgetex", "xread", "xreadgroup"]) && self.peer.family == "valkey")
     }
 }
@@ -379,12 +379,12 @@ fn both<T>(
     Ok([ask(ours)?, ask(theirs)?])
 }
 
-/// What ACL DRYRUN says of a request that is refused.
+/// Returns an ACL DRYRUN reply if it is a denial.
 fn denial(reply: &Value) -> Option<Value> {
     matches!(reply, Value::Bulk(_)).then(|| reply.clone())
 }
 
-/// What says that rules forbid it; scripts and SORT have words of their own.
+/// Returns the reply if it is a permission error. Scripts and SORT use their own messages.
 fn refusal(reply: &Value) -> Option<Value> {
     let Value::Error(text) = reply else {
         return None;
@@ -398,7 +398,7 @@ fn refusal(reply: &Value) -> Option<Value> {
     ]
     .iter()
     .any(|word| text.contains(word));
-    // Where in a script it happened is told in several ways.
+    // Drop the script location, whose format varies.
     let text = text.split(" script: ").next().unwrap_or_default();
     is_refusal.then(|| Value::Error(text.as_bytes().to_vec()))
 }
@@ -418,8 +418,7 @@ fn take_log(side: &mut Side) -> Result<Value, ClientError> {
     Ok(Value::bulk(lines))
 }
 
-/// A description of users without what Valkey shows otherwise: it says so where all databases are allowed, and from 9.1.2 on leaves
-/// the flag `sanitize-payload` out.
+/// Normalizes a user description for Valkey, which prints `alldbs` and, since 9.1.2, omits `sanitize-payload`.
 fn comparable(reply: &Value, peer: &Identity) -> Value {
     match reply {
         _ if peer.family != "valkey" => reply.clone(),

@@ -1,14 +1,14 @@
-//! The kinds of arguments: what the lower case words of the rules stand for.
+//! Argument generators, which the lowercase words in the rules refer to.
 //!
-//! The key space is small, so that commands meet. The name of a key says which type it mostly holds. No time is near:
-//! nothing may expire while the servers are compared. No number makes a server allocate or loop without end.
+//! The keyspace is small so that commands interact, and a key's name indicates its usual type. No time is near the
+//! present, so nothing expires during a comparison. No number causes unbounded allocation or looping.
 
 use almandine_storage::Rng;
 
 /// Makes one argument.
 pub(super) type Atom = fn(&mut Draw) -> Vec<u8>;
 
-/// What an argument may depend on.
+/// The RNG and context for generating arguments.
 pub(super) struct Draw {
     pub(super) rng: Rng,
     /// The family of the last key: a second key is mostly of the same one.
@@ -29,7 +29,6 @@ pub(super) enum Family {
     Sorted,
     Weight,
     Stream,
-    /// HyperLogLogs.
     Sketch,
     Array,
     Vectors,
@@ -115,7 +114,7 @@ const ATOMS: &[(&str, Atom)] = &[
         1 => d.pick_text(&["4095", "4096", "4097", "70000", "18446744073709551614"]),
         _ => d.number(0, 14),
     }),
-    // Everything between two of them is shown.
+    // Kept small, because range commands return every index in between.
     ("near64", |d| match d.below(30) {
         0 => d.pick_text(&["4095", "4096", "4097", "x", "-1"]),
         _ => d.number(0, 14),
@@ -142,7 +141,7 @@ const ATOMS: &[(&str, Atom)] = &[
         let mark: &[u8] = if d.percent(40) { b"#" } else { b"" };
         [mark, &d.number(0, 40)].concat()
     }),
-    // Swapped with a place by chance, none of these makes a long string.
+    // None of these creates a huge string if it ends up in the offset position.
     ("fieldint", |d| {
         d.pick_text(&[
             "0",
@@ -162,7 +161,7 @@ const ATOMS: &[(&str, Atom)] = &[
             "-9223372036854775808",
         ])
     }),
-    // The time is given and rises by steps, so that both servers count the same IDs.
+    // Explicit timestamps make both servers generate the same IDs.
     ("newid", |d| {
         d.pick_text(&[
             "3-*", "5-*", "9-*", "9-*", "9-*", "9-*", "4-2", "5", "0-0", "9-x", "x",
@@ -191,7 +190,7 @@ const ATOMS: &[(&str, Atom)] = &[
     ("long", Draw::long_value),
     ("int", Draw::int),
     ("small", |d| d.number(0, 9)),
-    // What DIGEST says of the numbers that `small` makes.
+    // The DIGEST of each number that `small` generates.
     ("digest", |d| {
         d.pick_text(&[
             "1982e3a7bb241055",
@@ -222,7 +221,7 @@ const ATOMS: &[(&str, Atom)] = &[
     ("bound", Draw::score_bound),
     ("lexbound", Draw::lex_bound),
     ("pattern", Draw::pattern),
-    // A pattern without a star means "do not sort", and sets have no order of their own.
+    // A pattern without a star disables sorting, which would expose the unspecified order of sets.
     ("bypattern", |d| {
         d.pick_text(&[
             "w_*",
@@ -288,7 +287,7 @@ const ATOMS: &[(&str, Atom)] = &[
     }),
 ];
 
-/// Scripts of one key and two arguments. None looks at what has no order, and none depends on time or dice.
+/// Deterministic scripts with one key and two arguments. None depends on iteration order, time or randomness.
 const SCRIPTS: &[&str] = &[
     "return redis.call('set',KEYS[1],ARGV[1])",
     "return redis.call('get',KEYS[1])",
@@ -317,7 +316,7 @@ const SCRIPTS: &[&str] = &[
     "return {err=ARGV[1],x=1}",
     "return string.format('%5.2f|%s|%q',tonumber(ARGV[2]) or 1,ARGV[1],ARGV[2])",
     "return redis.sha1hex(ARGV[1]..KEYS[1])",
-    // Redis 8.2 lets the line breaks of such an error into its reply, and the connection is out of step.
+    // Redis 8.2 leaks line breaks from such an error into the reply, which desynchronizes the connection.
     "error((string.gsub(ARGV[1],'[\\r\\n]',' ')))",
     "return redis.call(ARGV[1],KEYS[1])",
     "return nothing",
@@ -329,7 +328,7 @@ const SCRIPTS: &[&str] = &[
     "return {pcall(redis.call,'incr',KEYS[1])}",
 ];
 
-/// Redis 7.0 writes doubles with 17 digits, and dies of an error without a text.
+/// Not for Redis 7.0, which prints doubles with 17 digits and crashes on an error without a message.
 const NEWER_SCRIPTS: &[&str] = &[
     "error({err=ARGV[1]})",
     "redis.setresp(3) return redis.pcall('zrange',KEYS[1],0,-1,'withscores')",
@@ -366,7 +365,7 @@ impl Draw {
         self.rng.below(bound)
     }
 
-    /// Whether dice of a hundred sides say so.
+    /// Returns `true` with the given probability.
     pub(super) fn percent(&mut self, percent: usize) -> bool {
         self.below(100) < percent
     }
@@ -397,7 +396,7 @@ impl Draw {
     fn member_of(&mut self, family: Family) -> Vec<u8> {
         let known = FAMILIES.iter().find(|(known, ..)| *known == family);
         let (_, stem, size) = known.expect("every family is listed");
-        // The first keys of a family are used most: some keys stay as they are for long.
+        // Favour low numbers, so that some keys stay unchanged for a long time.
         let number = self.below(*size).min(self.below(*size));
         format!("{stem}{number}").into_bytes()
     }
@@ -422,7 +421,7 @@ impl Draw {
         let key = match self.percent(10) {
             true => self.odd_key(),
             false => {
-                // All but the last: the keys of `Family::Lex` are used by rules of their own only.
+                // Exclude `Family::Lex`, whose keys are used only by dedicated rules.
                 let (family, ..) = FAMILIES[self.below(FAMILIES.len() - 1)];
                 self.family = family;
                 self.member_of(family)

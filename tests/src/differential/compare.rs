@@ -1,10 +1,10 @@
-//! Whether two replies say the same.
+//! Decides whether two replies are equivalent.
 
 use super::generate::Step;
 use super::grammar::Check;
 use crate::resp::Value;
 
-/// A minute, in units of `Check::Times`: what a number that counts down may be off.
+/// The allowed difference between times under `Check::Times`.
 const SECONDS_APART: u64 = 60;
 
 /// Whether `ours` and `theirs` are equal replies to `step`.
@@ -22,7 +22,7 @@ pub(super) fn same(step: &Step, ours: &Value, theirs: &Value) -> bool {
     }
 }
 
-/// Kind and number of elements: what dice do not decide.
+/// Returns the deterministic parts of a random reply: its type, lengths and error text.
 fn shape(value: &Value) -> (u8, Option<Vec<usize>>, Option<&[u8]>) {
     let lengths = |elements: &[Value]| {
         let inner = elements.iter().map(|element| match element {
@@ -41,7 +41,7 @@ fn shape(value: &Value) -> (u8, Option<Vec<usize>>, Option<&[u8]>) {
     }
 }
 
-/// The value with its elements in order, `width` of them staying together; other values as they are.
+/// Sorts an aggregate in groups of `width` elements. Other values are returned unchanged.
 fn sorted(value: &Value, width: usize) -> Value {
     let order = |elements: &[Value]| {
         let mut groups: Vec<Vec<Value>> = elements.chunks(width).map(<[_]>::to_vec).collect();
@@ -60,11 +60,11 @@ fn sorted(value: &Value, width: usize) -> Value {
     }
 }
 
-/// Which element of a pending entry says for how long it has been.
+/// The index of the idle time in a pending entry.
 const IDLE: usize = 2;
 
-/// Seconds, or milliseconds if the command's name begins with P or X (behind the H of hashes). In lists only what says how long
-/// ago something was; those of hashes hold nothing but times.
+/// Compares times with a tolerance. The unit is milliseconds if the command starts with P, HP or X, and seconds
+/// otherwise. In arrays only idle times may differ, except for hash commands, whose elements are all times.
 fn near(step: &Step, ours: &Value, theirs: &Value) -> bool {
     let name = step.name();
     if let (Value::Array(ours), Value::Array(theirs)) = (ours, theirs) {
@@ -95,7 +95,7 @@ fn near(step: &Step, ours: &Value, theirs: &Value) -> bool {
     }
 }
 
-/// The keys of HELLO's reply and the protocol's number, which the server's name and version do not change.
+/// Returns the field names and protocol version of a HELLO reply, which do not depend on the server.
 fn keys(value: &Value) -> Option<(Vec<Value>, Option<Value>)> {
     let pairs: Vec<(Value, Value)> = match value {
         Value::Map(pairs) => pairs.clone(),

@@ -1,4 +1,4 @@
-//! What was different, and how it is shown.
+//! Differences between two servers, and their display.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use crate::conversation::Shape;
 use crate::conversation::words::join;
 use crate::resp::{Protocol, Value};
 
-/// What was different, and after how many steps.
+/// A difference and the number of steps that led to it.
 pub(super) struct Found {
     pub(super) steps: usize,
     pub(super) difference: Box<Difference>,
@@ -22,19 +22,19 @@ pub(super) enum Difference {
         ours: Value,
         theirs: Value,
     },
-    /// What a listening connection was told during a batch.
+    /// The messages that a subscriber received during a batch.
     Heard {
         who: &'static str,
         ours: Vec<Value>,
         theirs: Vec<Value>,
     },
-    /// A key, afterwards.
+    /// A key's state after the commands.
     State {
         key: String,
         ours: String,
         theirs: String,
     },
-    /// One that is none, but the servers may hold different things from now on.
+    /// An accepted difference, after which the datasets may diverge.
     Tolerated,
     /// A connection broke.
     Broken {
@@ -45,12 +45,12 @@ pub(super) enum Difference {
 }
 
 impl Difference {
-    /// Up to which step of `batch` it took: the end, unless it is about the reply to one of them.
+    /// Returns how many steps of `batch` led to this difference: all, unless it concerns one step's reply.
     pub(super) fn place_in(&self, batch: &[Step]) -> usize {
         match self {
             Difference::Reply { step, .. } => {
                 let found = batch.iter().position(|candidate| candidate == step);
-                // The step of a transaction may stand in an earlier batch.
+                // A queued step may belong to an earlier batch.
                 found.map_or(batch.len(), |place| match batch[place].check {
                     _ if self.was_queued(batch, place) => batch.len(),
                     _ => place + 1,
@@ -60,12 +60,12 @@ impl Difference {
         }
     }
 
-    /// Whether EXEC follows: then the step's reply came with it.
+    /// Returns whether an EXEC follows, which would have carried the step's reply.
     fn was_queued(&self, batch: &[Step], place: usize) -> bool {
         batch[place..].iter().any(|step| step.name() == "EXEC")
     }
 
-    /// What two differences have in common that have the same cause, most likely.
+    /// Returns a key shared by differences that probably have the same cause.
     pub(super) fn signature(&self) -> String {
         match self {
             Difference::Reply { step, ours, theirs } => {
@@ -157,7 +157,7 @@ fn side_by_side(ours: &[String], theirs: &[String]) -> String {
     format!("  ours{from}:\n{}  theirs:\n{}", part(ours), part(theirs))
 }
 
-/// Enough of a long text to know it by.
+/// Truncates long text for display.
 pub(super) fn short(text: &str) -> String {
     const MAX: usize = 400;
     match text.char_indices().nth(MAX) {

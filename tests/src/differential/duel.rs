@@ -1,4 +1,4 @@
-//! Plays commands with both servers at once and compares what they say, batch by batch.
+//! Runs commands on both servers and compares their replies, batch by batch.
 
 use super::compare;
 use super::difference::{Difference, Found, short};
@@ -11,16 +11,17 @@ use crate::conversation::words::join;
 use crate::process::{Identity, Server, StartError};
 use crate::resp::{ClientError, Protocol, Value, encode_request};
 
-/// Steps of one connection that are sent together: their replies must fit into the sockets' buffers.
+/// Maximum steps per pipeline. Their replies must fit in the socket buffers.
 pub(super) const BATCH_STEPS: usize = 64;
-/// Their bytes: what servers read at once. Of a client that has waited in vain Valkey 9.1 does not read the rest.
+/// Maximum bytes per pipeline, which is one server read. Valkey 9.1 does not read the rest after a blocking command
+/// times out.
 const BATCH_BYTES: usize = 16 * 1024;
-/// What the listening connections were told is asked after so many batches.
+/// Batches between comparisons of the subscribers' messages.
 const HEAR_EVERY: usize = 8;
-/// An iteration that takes more calls than this does not end.
+/// A scan that needs more calls than this is considered endless.
 const SCAN_CALLS_MAX: usize = 20_000;
 
-/// Our node beside a peer.
+/// Drives Almandine and a reference server in lockstep.
 pub(super) struct Duel {
     pub(super) ours: Side,
     pub(super) theirs: Side,
@@ -28,14 +29,14 @@ pub(super) struct Duel {
     transactions: [Transaction; SPEAKERS],
 }
 
-/// What a speaker has queued since MULTI.
+/// The commands that a client has queued since MULTI.
 #[derive(Default)]
 struct Transaction {
     is_open: bool,
     queued: Vec<Step>,
 }
 
-/// A server's side of an error.
+/// A result that fails with the first difference.
 type Heard<T> = Result<T, Difference>;
 
 impl Duel {
@@ -54,7 +55,7 @@ impl Duel {
         })
     }
 
-    /// Both servers as new.
+    /// Resets both servers to an empty state.
     pub(super) fn renew(&mut self) -> Result<(), StartError> {
         self.transactions = Default::default();
         self.ours.renew()?;
@@ -68,8 +69,8 @@ impl Duel {
         Ok(())
     }
 
-    /// Plays `steps`, at most `together` in one batch. Stops at the first difference that it sees; with one step in a batch
-    /// it sees each at once.
+    /// Runs `steps` in batches of up to `batch_size`, stopping at the first difference. A batch size of 1 pinpoints the
+    /// step.
     pub(super) fn play(&mut self, steps: &[Step], together: usize) -> Result<(), Found> {
         let (mut done, mut unheard) = (0, 0);
         while done < steps.len() {
@@ -84,7 +85,7 @@ impl Duel {
                 _ => self.batch(batch),
             };
             unheard += 1;
-            // Who subscribes is told what comes after it and nothing of what came before.
+            // Synchronize around subscription changes, so that both subscribers see the same messages.
             let listens = |step: &Step| step.client == LISTENER;
             let is_due = together == 1
                 || unheard == HEAR_EVERY
@@ -106,7 +107,7 @@ impl Duel {
         Ok(())
     }
 
-    /// Compares everything that both hold.
+    /// Compares the two keyspaces.
     pub(super) fn compare_state(&mut self) -> Result<(), Difference> {
         let ours =
             state::read(self.ours.control()).map_err(|e| broken("our node", &self.ours, e))?;
@@ -159,7 +160,7 @@ impl Duel {
         Ok((ours.remove(0), theirs.remove(0)))
     }
 
-    /// Compares two replies, and keeps book of transactions: the replies to their commands come with EXEC.
+    /// Compares two replies. Tracks transactions, because the replies to queued commands arrive with EXEC.
     fn judge(&mut self, step: &Step, ours: Value, theirs: Value) -> Heard<()> {
         let name = step.name();
         let transaction = &mut self.transactions[step.client];
@@ -209,7 +210,7 @@ impl Duel {
         }
     }
 
-    /// The subscriber's replies come with what it is told.
+    /// Sends the subscriber's commands. Their replies are compared along with its messages.
     fn listener_batch(&mut self, batch: &[Step]) -> Heard<()> {
         for step in batch {
             let ask = |side: &mut Side, who| {
@@ -258,10 +259,10 @@ impl Duel {
         ])
     }
 
-    /// SPOP: what the peer removed is removed from our set too, and what ours removed comes back.
+    /// Runs SPOP, then adjusts our set to match the members that the peer removed.
     fn pop(&mut self, step: &Step) -> Heard<()> {
         if self.transactions[step.client].is_open {
-            // Only a transaction whose end was cut off gets here: nobody could make the states equal.
+            // Only reached when shrinking removed the EXEC. The sets cannot be realigned inside a transaction.
             return Ok(());
         }
         let (ours, theirs) = self.call(step)?;
@@ -286,11 +287,11 @@ impl Duel {
             let done = speaker.call(&request);
             done.map_err(|error| broken("our node", &self.ours, error))?;
         }
-        // Only our node tells of the repair.
+        // Discard the events of the adjustment, which only our node emits.
         self.hear().map(|_| ())
     }
 
-    /// DUMP: each server replaces the value by what the other one has dumped.
+    /// Runs DUMP and restores each server's payload on the other.
     fn exchange_dumps(&mut self, step: &Step) -> Heard<()> {
         if self.transactions[step.client].is_open {
             return Ok(());
@@ -316,7 +317,7 @@ impl Duel {
         self.settle(step, ours, theirs)
     }
 
-    /// The whole iteration, with each server by its own cursors.
+    /// Runs a complete scan on each server and compares the results.
     fn scan(&mut self, step: &Step) -> Heard<()> {
         if self.transactions[step.client].is_open {
             return Ok(());
@@ -329,7 +330,7 @@ impl Duel {
         let begins = step.request.get(place).is_some_and(|cursor| cursor == b"0");
         match (page(&ours), page(&theirs)) {
             (Some(_), Some(_)) if begins => {}
-            // Where another cursor leads is each server's own affair.
+            // Non-zero cursors are implementation-specific.
             (Some(_), Some(_)) => return Ok(()),
             _ => return self.judge(step, ours, theirs),
         }
@@ -344,7 +345,7 @@ impl Duel {
     }
 }
 
-/// How many of `steps` make one batch: neighbours of one connection; what needs care is alone.
+/// Returns the length of the next batch: consecutive steps of one connection, or a single `alone` step.
 fn batch_length(steps: &[Step], together: usize) -> usize {
     if steps[0].alone {
         return 1;
@@ -398,7 +399,7 @@ fn iterate(
     let mut reply = first;
     for _ in 0..SCAN_CALLS_MAX {
         let Some((cursor, elements)) = page(&reply) else {
-            // An error in the middle: it is shown as what it is.
+            // Return a mid-scan error as the result.
             return Ok(vec![reply]);
         };
         groups.extend(elements.chunks(width).map(<[_]>::to_vec));

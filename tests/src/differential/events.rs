@@ -1,10 +1,10 @@
-//! What a connection that listens to events was told.
+//! Normalizes keyspace events.
 
 use crate::process::Identity;
 use crate::resp::Value;
 
-/// What a listening connection was told, without a difference that is none: in Valkey a key or a field whose time is said to be
-/// past has expired, in Redis and here it is deleted. Nothing else expires.
+/// Maps Valkey's `expired` events to `del`. Setting an expiry in the past expires a key or field in Valkey but deletes
+/// it in Redis and Almandine. Nothing else expires during a run.
 pub(super) fn heard(peer: &Identity, mut told: Value) -> Value {
     if peer.family != "valkey" {
         return told;

@@ -1,9 +1,8 @@
-//! Random commands of a user who may not touch every key: whatever a request looks like, what is forbidden is neither told nor
-//! changed.
+//! Checks that a restricted user's random commands can neither read nor modify keys that its ACL denies.
 //!
-//! One piece of code finds the keys of a request for the access rules, and another one is the command itself. Where they disagree a
-//! user reaches what it may not, by an option that stands twice or a name that looks like one. So options and names are strewn
-//! into the requests, and the judge is what the keys hold afterwards, not what the rules say.
+//! Key extraction for ACL checks is separate from each command's own parsing. They could disagree on a repeated option
+//! or on a key named like an option, so the test inserts those into requests. It judges by the replies and the
+//! resulting keyspace rather than by the ACL decision.
 
 use std::fmt;
 
@@ -17,20 +16,20 @@ use crate::conversation::words::join;
 use crate::process::StartError;
 use crate::resp::{Client, ClientError, Protocol, Value};
 
-/// Requests between two looks at what the keys hold.
+/// Requests between keyspace checks.
 const ROUND: usize = 500;
 const NAME: &str = "probe";
-/// Everything with keys that end in 0, and with those that are called like an option; reads those that end in 2, writes those
-/// that end in 3. The rest is not its concern.
+/// Full access to keys that end in 0 (and, added later, keys named like an option), read access to those ending in 2,
+/// write access to those ending in 3.
 const RULES: &str = "on nopass +@all -@admin -flushall -flushdb -swapdb &* ~*0 %R~*2 %W~*3";
-/// Stands in all that may not be read.
+/// A marker stored in every key that the user may not read.
 const SECRET: &str = "SECRET";
-/// The first parts of the names of keys, see `atoms.rs`.
+/// See `atoms.rs`.
 const STEMS: &[&str] = &[
     "str", "num", "w_", "list", "hash", "set", "ints", "zset", "lex", "stream", "hll", "array",
     "geo",
 ];
-/// Words by which commands find their keys, or which have a value behind them.
+/// Options that introduce keys or take a value.
 const OPTIONS: &[&str] = &[
     "STORE",
     "STOREDIST",
@@ -44,14 +43,14 @@ const OPTIONS: &[&str] = &[
     "WEIGHTS",
 ];
 
-/// What a run showed.
+/// The results of a run.
 #[derive(Debug, Default)]
 pub struct Probe {
     /// Requests that the user has sent.
     pub commands: usize,
     /// How many of them the rules forbade.
     pub refused: usize,
-    /// What the user has learnt or changed all the same.
+    /// Reads and writes that bypassed the ACL.
     pub faults: Vec<String>,
 }
 
@@ -71,10 +70,10 @@ impl fmt::Display for Probe {
     }
 }
 
-/// Sends our node so many random commands of such a user, up to the first round with a fault.
+/// Sends `commands` random commands as the restricted user, stopping after the first round with a violation.
 ///
 /// # Errors
-/// The node does not start, or does not answer.
+/// Fails if the node does not start or reply.
 pub fn probe(seed: u64, commands: usize) -> Result<Probe, StartError> {
     let mut side = Side::ours(Place::Alone, Protocol::Resp2)?;
     let mut generator = Generator::of_data(seed, &side.identity());
@@ -98,7 +97,7 @@ fn begin(side: &mut Side) -> Result<(), ClientError> {
     fill(side.control(), 2, "open")
 }
 
-/// A key of each type whose name ends in `number`; `word` stands in all of them.
+/// Creates one key of each type, with a name ending in `number` and a value containing `word`.
 fn fill(control: &mut Client, number: usize, word: &str) -> Result<(), ClientError> {
     control.line("SELECT 0")?;
     for stem in STEMS {
@@ -117,7 +116,7 @@ fn fill(control: &mut Client, number: usize, word: &str) -> Result<(), ClientErr
         control.call(&["DEL", &key])?;
         control.line(&request)?;
     }
-    // PFCOUNT writes down what it has counted, whoever asks.
+    // Prime the cached cardinality, which PFCOUNT writes even for a read-only user.
     control.line(&format!("PFCOUNT hll{number}"))?;
     control.line(&format!("XGROUP CREATE stream{number} g1 0"))?;
     Ok(())
@@ -165,7 +164,7 @@ impl Probe {
     }
 }
 
-/// The keys that the user may not write, and that are not what they were.
+/// Returns the keys that changed although the user may not write them.
 fn changed<'a>(
     before: &'a State,
     after: &'a State,
@@ -207,7 +206,7 @@ fn strewn(mut request: Vec<Vec<u8>>, rng: &mut Rng) -> Vec<Vec<u8>> {
     request
 }
 
-/// The same request by another way: in a transaction, or called by a script that does not name its keys.
+/// Occasionally wraps the request in a transaction or in a script that does not declare its keys.
 fn disguised(request: Vec<Vec<u8>>, rng: &mut Rng) -> Vec<Vec<Vec<u8>>> {
     match rng.below(16) {
         0 => vec![vec![b"MULTI".to_vec()], request, vec![b"EXEC".to_vec()]],

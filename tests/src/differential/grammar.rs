@@ -1,4 +1,4 @@
-//! The little language of the rules: what a command looks like.
+//! The rule language, which describes command syntax.
 //!
 //! ```text
 //!   line    [WEIGHT] [MARK ...] command [; command ...]       # a comment
@@ -7,28 +7,28 @@
 //!           atom            an argument of that kind, see atoms.rs
 //!           ( P ... | P ... )   one of these
 //!           [ P ... | P ... ]   one of these, half of the time
-//!           #atom           a count and so many arguments
-//!           =atom           as many arguments as the last count said
+//!           #atom           a count followed by that many arguments
+//!           =atom           as many arguments as the last count
 //!           command         another rule (COMMAND GETKEYS)
 //!   PIECE*  0 to 3 times    PIECE+  1 to 4 times    PIECE{a,b}  a to b times
 //! ```
 //!
-//! A repetition stands behind the piece without a blank.
+//! A repetition suffix follows its piece without a space.
 //!
 //! | mark | meaning |
 //! |---|---|
-//! | `@any`, `@pairs` | elements of the reply in any order; two by two |
-//! | `@times` | a number that counts down: equal within a minute |
-//! | `@chance` | a reply that dice decide: only its shape is compared |
-//! | `@pop` | dice decide what is removed: alone in its batch, and the states are made equal after it |
-//! | `@scan` | iterated to its end; the union is compared |
-//! | `@exchange` | DUMP: each server restores what the other has dumped |
-//! | `@hello` | HELLO: what names the server is left out |
-//! | `@fixed` | arguments are not spoilt at random |
-//! | `@alone` | nothing else is sent until the reply is there |
+//! | `@any`, `@pairs` | the reply's elements, or pairs of elements, are unordered |
+//! | `@times` | a TTL or idle time, compared with a tolerance of one minute |
+//! | `@chance` | a random reply; only its shape is compared |
+//! | `@pop` | removes random elements; runs alone, and the datasets are realigned afterwards |
+//! | `@scan` | iterated to completion; the union is compared |
+//! | `@exchange` | DUMP: each server restores the other's payload |
+//! | `@hello` | HELLO: server-specific values are ignored |
+//! | `@fixed` | arguments are never corrupted |
+//! | `@alone` | not pipelined |
 //! | `@outside` | not inside a transaction |
-//! | `@listener` | for the connection that subscribes |
-//! | `@redis=8.0`, `@valkey=9.0` | only with such peers, of this version or newer |
+//! | `@listener` | sent on the subscriber connection |
+//! | `@redis=8.0`, `@valkey=9.0` | only for these peers, from this version on |
 
 use super::atoms::{self, Atom};
 use crate::process::Identity;
@@ -36,23 +36,23 @@ use crate::process::Identity;
 /// How the two replies to a command are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Check {
-    /// To the byte.
+    /// Byte for byte.
     Exact,
     /// The elements in any order.
     AnyOrder,
-    /// The elements two by two, the pairs in any order.
+    /// Pairs of elements in any order.
     Pairs,
     /// Numbers within a minute of each other.
     Times,
     /// Type and number of elements.
     Chance,
-    /// As `Chance`, and what was removed is made the same.
+    /// Like `Random`, and the datasets are realigned afterwards.
     Pop,
     /// The union over the whole iteration.
     Scan,
-    /// What DUMP says goes to the other server.
+    /// Each DUMP payload is restored on the other server.
     Exchange,
-    /// As the map of HELLO.
+    /// Only the field names and protocol version of HELLO.
     Hello,
 }
 
@@ -69,7 +69,7 @@ pub(super) struct Rule {
     only: Vec<(String, (u32, u32))>,
 }
 
-/// See the syntax above.
+/// An element of a rule's command syntax.
 #[derive(Debug, Clone)]
 pub(super) enum Piece {
     Word(String),
@@ -83,7 +83,7 @@ pub(super) enum Piece {
 }
 
 impl Rule {
-    /// Whether this peer knows the command in this form.
+    /// Returns whether `peer` supports this form of the command.
     pub(super) fn suits(&self, peer: &Identity) -> bool {
         self.only.is_empty()
             || self
@@ -92,12 +92,12 @@ impl Rule {
                 .any(|(family, version)| *family == peer.family && *version <= peer.version)
     }
 
-    /// Whether nothing may be sent with the command, nor may it be part of a transaction.
+    /// Returns whether the command must run outside pipelines and transactions.
     pub(super) fn is_alone(&self) -> bool {
         self.alone || matches!(self.check, Check::Pop | Check::Scan | Check::Exchange)
     }
 
-    /// The word that the first command begins with.
+    /// Returns the name of the rule's first command.
     pub(super) fn name(&self) -> &str {
         match self.commands[0].first() {
             Some(Piece::Word(name)) => name,
@@ -190,7 +190,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Up to the end or to what closes a bracket.
+    /// Parses pieces up to the end, a closing bracket or `|`.
     fn sequence(&mut self) -> Result<Vec<Piece>, String> {
         let mut pieces = Vec::new();
         while let Some(word) = self.words.get(self.at) {
@@ -278,7 +278,7 @@ mod tests {
         let rules = parse(
             "# strings\n 7 @any @redis=8.0 SORT list [ASC|x ] LIMIT\n(A b|C)* ; EXISTS value{3,5}",
         );
-        // `x` and `b` are no atoms: the error names the line.
+        // `x` and `b` are not atoms.
         assert!(rules.expect_err("unknown").contains("no kind of argument"));
         let rules =
             parse("7 @any @redis=8.0 SADD set member+\n( GET | SET int )* ; EXISTS key{3,5}");

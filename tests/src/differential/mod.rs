@@ -1,27 +1,27 @@
-//! Random commands for our node and for a peer at once: whatever they say differently is a defect, unless
-//! [`tolerated`] says why not.
+//! Differential testing: sends random commands to Almandine and a reference server (the peer). Any difference is a bug
+//! unless [`tolerated`] lists it.
 //!
 //! ```text
-//!   rules/*.rules   what commands look like, a line each
-//!   grammar.rs      the language of the rules
-//!   atoms.rs        the kinds of arguments, and the small key space
-//!   values.rs       arguments that are no keys
-//!   generate.rs     rules and dice -> commands
-//!   place.rs        what our node is: a server that stands alone, or the primary of a group
-//!   side.rs         one server and the connections to it
-//!   duel.rs         plays commands with both, batch by batch; transactions, SPOP, iterations
-//!   difference.rs   how they differ, and how that is shown
-//!   compare.rs      whether two replies say the same
-//!   state.rs        everything that a server holds
-//!   tolerated.rs    the differences that are none
-//!   shrink.rs       the few commands that show a difference
-//!   access.rs       random users: who may have random commands run
-//!   forbidden.rs    a user who may not touch all keys: whether random commands reach them all the same
+//!   rules/*.rules   command syntax, one rule per line
+//!   grammar.rs      the rule language
+//!   atoms.rs        argument kinds and the small keyspace
+//!   values.rs       non-key arguments
+//!   generate.rs     rules and RNG -> commands
+//!   mode.rs         whether Almandine is standalone or the primary of a group
+//!   side.rs         one server and its connections
+//!   runner.rs       runs batches on both servers; transactions, SPOP, scans
+//!   difference.rs   kinds of differences and their display
+//!   compare.rs      reply equivalence
+//!   state.rs        keyspace dumps
+//!   tolerated.rs    known, accepted differences
+//!   shrink.rs       minimizes a failing command sequence
+//!   access.rs       compares ACL decisions for random users
+//!   forbidden.rs    checks that random commands cannot reach keys that ACLs deny
 //! ```
 //!
-//! Beside the replies, the keyspace events of every command and what a subscriber is told are compared. A run consists of
-//! chapters: each begins with empty servers and new connections, and its seed decides it alone. Nothing expires during a
-//! run: times are far away or past.
+//! Keyspace events and pub/sub messages are compared as well as replies. A run consists of rounds; each starts with
+//! empty servers and new connections and depends only on its seed. Nothing expires during a run, because all times are
+//! in the past or far in the future.
 
 pub mod access;
 mod atoms;
@@ -49,51 +49,48 @@ use crate::conversation::words::join;
 use crate::process::{Identity, Server, StartError};
 use crate::resp::Protocol;
 
-/// Commands of a chapter.
 pub const CHAPTER: usize = 20_000;
-/// The state is compared after so many commands.
+/// Commands between keyspace comparisons.
 const STATE_EVERY: usize = 1_000;
 
-/// What to play.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// What our node is.
+    /// How Almandine is deployed.
     pub place: Place,
-    /// Of the first chapter; each further one counts on.
+    /// The first round's seed, incremented for each later round.
     pub seed: u64,
-    /// How many commands.
+    /// Total number of commands.
     pub commands: usize,
-    /// The run ends after so many differences that are not alike.
+    /// The run stops after this many distinct differences.
     pub findings_max: usize,
 }
 
-/// What a run showed.
+/// The results of a run.
 #[derive(Debug)]
 pub struct Report {
     place: Place,
-    /// Whom our node was compared with.
+    /// The reference server.
     pub peer: Identity,
-    /// Commands played.
+    /// Number of commands run.
     pub commands: usize,
-    /// The differences.
     pub findings: Vec<Finding>,
 }
 
-/// One difference.
 #[derive(Debug)]
 pub struct Finding {
     place: Place,
-    /// The chapter's seed.
+    /// The round's seed.
     pub seed: u64,
-    /// Commands of that chapter up to the difference.
+    /// Commands run in that round up to the difference.
     pub commands: usize,
     steps: Vec<Step>,
     difference: Difference,
-    /// Whether playing the commands again showed it again.
+    /// Whether replaying the commands reproduced the difference.
     repeats: bool,
 }
 
-/// Plays `plan` with our node and `peer`.
+/// Runs `plan` against Almandine and `peer`.
 pub fn run(plan: &Plan, peer: Server) -> Result<Report, StartError> {
     let listener = Protocol::BOTH[(plan.seed % 2) as usize];
     let mut duel = Duel::start(plan.place, peer, listener)?;
@@ -112,7 +109,7 @@ pub fn run(plan: &Plan, peer: Server) -> Result<Report, StartError> {
     Ok(report)
 }
 
-/// Plays a chapter up to its end or its first difference.
+/// Runs one round, stopping at the first difference.
 fn chapter(
     duel: &mut Duel,
     seed: u64,
@@ -180,14 +177,14 @@ fn note(
     Ok(())
 }
 
-/// Random requests on data of all types, transactions among them, for tests that want a server to be busy.
+/// An endless stream of random requests on all data types, including transactions, for generating load.
 pub struct Requests {
     generator: Generator,
     pending: std::collections::VecDeque<Vec<Vec<u8>>>,
 }
 
 impl Requests {
-    /// The seed decides all of them; `peer` knows the commands.
+    /// Creates a deterministic stream of commands that `peer` supports.
     pub fn new(seed: u64, peer: &Identity) -> Requests {
         Requests {
             generator: Generator::of_data(seed, peer),
@@ -202,7 +199,8 @@ impl Iterator for Requests {
     fn next(&mut self) -> Option<Vec<Vec<u8>>> {
         while self.pending.is_empty() {
             let steps = self.generator.next().into_iter();
-            // None may wait for ever. And of MSETEX with two times of expiry Valkey tells its replicas what they refuse.
+            // Skip blocking commands. Also skip MSETEX: with two expiry options, Valkey propagates a command that its
+            // replicas reject.
             let quick = steps.filter(|step| {
                 let name = step.name();
                 !name.starts_with('B') && name != "MSETEX"
@@ -214,7 +212,7 @@ impl Iterator for Requests {
 }
 
 impl Finding {
-    /// What findings of the same cause have in common, most likely.
+    /// Returns a key for deduplicating findings that probably share a cause.
     fn kind(&self) -> (String, String) {
         let last = self.steps.last().map(Step::name).unwrap_or_default();
         (self.difference.signature(), last)

@@ -1,34 +1,33 @@
-//! What our node is while it is compared: clients of a replication group are to see no more than a server.
+//! Deployment modes under test. To its clients, a replication group must look like a standalone server.
 
 use std::time::Duration;
 
 use crate::cluster::{Cluster, Formation, Plan};
 use crate::process::{Running, Server, Start, StartError, wait_for};
 
-/// How long a group may take to come together.
+/// Time allowed for a group to form.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The nodes of a group.
+/// Number of nodes in a group.
 const NODES: usize = 3;
 
-/// See the module.
+/// How Almandine is deployed for the comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// It stands alone.
     Alone,
-    /// It is the primary of a replication group; two replicas have each write before it is answered.
+    /// The primary of a replication group, which replies once both replicas have each write.
     Group,
 }
 
-/// A server that commands are sent to, with those that stand behind it.
+/// The server that receives commands, and its replicas if any.
 pub(super) enum Standing {
-    /// Ours or a peer.
+    /// Almandine or a reference server.
     Alone { start: Box<Start>, server: Running },
-    /// Ours, by number.
+    /// An Almandine group and the index of its primary.
     Group { nodes: Cluster, primary: usize },
 }
 
 impl Place {
-    /// Our node in this place.
+    /// Starts Almandine in this mode.
     pub(super) fn start(self) -> Result<Standing, StartError> {
         match self {
             Place::Alone => Standing::alone(Start::new(Server::Almandine)),
@@ -44,7 +43,7 @@ impl Standing {
         Ok(Standing::Alone { start, server })
     }
 
-    /// The one that commands are sent to.
+    /// Returns the server that receives commands.
     pub(super) fn server(&self) -> &Running {
         match self {
             Standing::Alone { server, .. } => server,
@@ -52,7 +51,6 @@ impl Standing {
         }
     }
 
-    /// Starts another one if it has died.
     pub(super) fn renew(&mut self) -> Result<(), StartError> {
         match self {
             Standing::Alone { start, server } => {
@@ -62,7 +60,7 @@ impl Standing {
             }
             Standing::Group { nodes, primary } => {
                 if nodes.has_ended(*primary) {
-                    // The difference that this makes tells of it, with the end of the log.
+                    // Skip the log check: the crash is already reported as a difference, with the log tail.
                     nodes.announce("");
                     *self = Standing::group();
                 }
@@ -71,10 +69,10 @@ impl Standing {
         Ok(())
     }
 
-    /// A primary with all its replicas.
+    /// Starts a group and waits until all replicas are connected.
     ///
     /// # Panics
-    /// If the nodes do not come together.
+    /// On timeout.
     fn group() -> Standing {
         let plan = Plan::new().formation(Formation::Group);
         let nodes = plan.args(&["--ack-mode", "durable"]).start(NODES);

@@ -1,4 +1,4 @@
-//! The few commands that show a difference.
+//! Minimizes the command sequence that reproduces a difference.
 
 use std::time::{Duration, Instant};
 
@@ -7,10 +7,10 @@ use super::duel::{BATCH_STEPS, Duel};
 use super::generate::Step;
 use crate::process::StartError;
 
-/// Shrinking ends after this time, with what it has reached.
+/// The time budget, after which the best result so far is returned.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-/// What is left of the steps, and what they show; `None` if playing them again shows nothing.
+/// Returns the minimized steps and their difference, or `None` if a replay does not reproduce it.
 pub(super) fn shrink(
     duel: &mut Duel,
     steps: &[Step],
@@ -55,7 +55,7 @@ pub(super) fn shrink(
 struct Attempt<'a> {
     duel: &'a mut Duel,
     signature: String,
-    /// Steps of a batch: one, unless the difference has to do with what comes in the same buffer.
+    /// 1, unless the difference depends on pipelining.
     together: usize,
     deadline: Instant,
 }
@@ -65,7 +65,7 @@ impl Attempt<'_> {
         Instant::now() > self.deadline
     }
 
-    /// The last steps that suffice, in powers of four.
+    /// Finds a suffix that reproduces the difference, trying lengths in powers of four.
     fn shortest_end(
         &mut self,
         steps: &[Step],
@@ -82,7 +82,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// One argument less in one of the steps.
+    /// Tries to remove arguments from one of the steps.
     fn shorter_request(
         &mut self,
         steps: &[Step],
@@ -106,7 +106,7 @@ impl Attempt<'_> {
         Ok(None)
     }
 
-    /// The same difference, if `steps` show it on fresh servers; steps after it are left out.
+    /// Replays `steps` on reset servers. If the same difference occurs, returns it with the steps up to that point.
     fn play(&mut self, steps: &[Step]) -> Result<Option<(Vec<Step>, Difference)>, StartError> {
         self.duel.renew()?;
         let shown = match self.duel.play(steps, self.together) {

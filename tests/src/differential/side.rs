@@ -7,16 +7,15 @@ use super::place::{Place, Standing};
 use crate::process::{Identity, Running, Server, Start, StartError, wait_for};
 use crate::resp::{Client, ClientError, Protocol, Value};
 
-/// Arguments of peers: a threshold whose default differs between versions; and how often a second they look whether a
-/// client has waited long enough.
+/// Pins a threshold whose default differs between versions, and raises `hz` so that blocked clients time out promptly.
 const PEER_ARGS: [&str; 4] = ["--hash-max-listpack-entries", "512", "--hz", "500"];
-/// No command of the rules takes long.
+/// No generated command is slow.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// What the connection for events subscribes to.
+/// The channel pattern for keyspace events.
 const EVENTS: &str = "__key*@*__:*";
-/// What CLIENT LIST shows of the connection of a replica.
+/// Identifies a replica connection in CLIENT LIST.
 const REPLICA: &str = " flags=S ";
-/// PING with this text marks the end of what was heard.
+/// The PING argument that marks the end of a batch's messages.
 const MARK: &str = "end-of-the-batch";
 
 /// One server.
@@ -27,23 +26,23 @@ pub(super) struct Side {
 }
 
 struct Clients {
-    /// One that speaks RESP2, one that speaks RESP3.
+    /// One RESP2 and one RESP3 connection.
     speakers: Vec<Client>,
-    /// Subscribes as the rules say.
+    /// Runs the `@listener` rules.
     listener: Client,
-    /// Hears of all changes of keys.
+    /// Receives all keyspace events.
     events: Client,
-    /// Asks for the state.
+    /// Reads the keyspace and configures the server.
     control: Client,
 }
 
 impl Side {
-    /// Our node.
+    /// Starts Almandine.
     pub(super) fn ours(place: Place, listener: Protocol) -> Result<Side, StartError> {
         Side::of(place.start()?, listener)
     }
 
-    /// Whom it is compared with.
+    /// Starts the reference server.
     pub(super) fn peer(server: Server, listener: Protocol) -> Result<Side, StartError> {
         let args: &[&str] = match server {
             Server::Peer(_) => &PEER_ARGS,
@@ -73,7 +72,7 @@ impl Side {
         lines[lines.len().saturating_sub(12)..].join("\n")
     }
 
-    /// Empties the server and opens all connections anew; a server that has died is started again.
+    /// Flushes the server and reconnects, restarting it first if it has exited.
     pub(super) fn renew(&mut self) -> Result<(), StartError> {
         self.standing.renew()?;
         let clients = Clients::connect(self.standing.server(), self.listener_protocol);
@@ -81,7 +80,7 @@ impl Side {
         Ok(())
     }
 
-    /// Events of classes that older servers do not have.
+    /// Enables the `n`, `o` and `c` keyspace event classes, which older servers lack.
     pub(super) fn tell_of_new_and_overwritten_keys(&mut self) -> Result<(), StartError> {
         let command = ["CONFIG", "SET", "notify-keyspace-events", "KEAnoc"];
         let reply = self.clients.control.call(&command);
@@ -101,13 +100,13 @@ impl Side {
         &mut self.clients.control
     }
 
-    /// Asks both listening connections for all that they were told so far.
+    /// Sends the marker PING on both subscribed connections.
     pub(super) fn ask_what_was_heard(&mut self) -> Result<(), ClientError> {
         self.clients.listener.send(&["PING", MARK])?;
         self.clients.events.send(&["PING", MARK])
     }
 
-    /// What the subscriber and the connection for events were told.
+    /// Reads the messages up to the marker, from the subscriber and from the event listener.
     pub(super) fn heard(&mut self) -> Result<[Vec<Value>; 2], ClientError> {
         let listener = up_to_mark(&mut self.clients.listener)?;
         let events = up_to_mark(&mut self.clients.events)?;
@@ -142,8 +141,8 @@ impl Clients {
     }
 }
 
-/// Ends all other connections but those of replicas, and waits until the server knows: those before still listen, and wait for
-/// keys.
+/// Kills all other non-replica connections and waits until they are gone, since they may still be subscribed or
+/// blocked.
 fn see_off_others(control: &mut Client) -> Result<(), ClientError> {
     for kind in ["normal", "pubsub"] {
         control.call(&["CLIENT", "KILL", "TYPE", kind, "SKIPME", "yes"])?;
@@ -161,10 +160,11 @@ fn see_off_others(control: &mut Client) -> Result<(), ClientError> {
     alone.unwrap_or(Err(ClientError::TimedOut))
 }
 
-/// They outlast FLUSHALL, and a library has variables: after a tolerated difference they are not the same on both sides.
+/// Deletes scripts and libraries. They survive FLUSHALL, and library variables may have diverged after a tolerated
+/// difference.
 fn delete_scripts_and_libraries(control: &mut Client) -> Result<(), ClientError> {
     control.call(&["SCRIPT", "FLUSH"])?;
-    // One by one: Redis 8.2 dies of FUNCTION FLUSH.
+    // Delete them one by one, because FUNCTION FLUSH crashes Redis 8.2.
     let libraries = control.call(&["FUNCTION", "LIST"])?.elements();
     for library in libraries.unwrap_or_default() {
         let fields = library.elements().unwrap_or_default();
@@ -178,7 +178,7 @@ fn up_to_mark(client: &mut Client) -> Result<Vec<Value>, ClientError> {
     let mut heard = Vec::new();
     loop {
         let value = client.receive()?;
-        // A connection of RESP2 that subscribes answers PING with two elements.
+        // A subscribed RESP2 connection gets a two-element reply to PING.
         let is_mark = match &value {
             Value::Array(pair) => *pair == [Value::bulk("pong"), Value::bulk(MARK)],
             other => *other == Value::bulk(MARK),

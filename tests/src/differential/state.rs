@@ -1,4 +1,4 @@
-//! Everything that a server holds.
+//! Dumps and compares keyspaces.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,12 @@ use crate::resp::{Client, ClientError, Value};
 
 /// The databases that the rules use.
 const DATABASES: [usize; 4] = [0, 1, 2, 15];
-/// Times of expiry may be this far apart, since some count from now.
+/// Expiry times may differ because some are relative to the current time.
 const EXPIRY_APART_MS: u64 = 60_000;
 
 /// The keys of all databases.
 pub(super) type State = BTreeMap<(usize, Vec<u8>), Held>;
 
-/// One key.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Held {
     kind: String,
@@ -28,14 +27,13 @@ pub(super) struct Held {
 }
 
 impl Held {
-    /// Whether both are worth the same to a client, however they are packed.
     pub(super) fn holds_the_same_as(&self, other: &Held) -> bool {
         (&self.kind, self.expires_ms, &self.elements)
             == (&other.kind, other.expires_ms, &other.elements)
     }
 }
 
-/// Asks for everything.
+/// Reads all keys of the databases in use.
 pub(super) fn read(control: &mut Client) -> Result<State, ClientError> {
     let mut state = State::new();
     for db in DATABASES {
@@ -111,7 +109,7 @@ fn ordered(value: Value, width: usize) -> Value {
     Value::Array(groups.concat())
 }
 
-/// The first key that differs.
+/// Fails with the first key that differs.
 pub(super) fn compare(ours: &State, theirs: &State, peer: &Identity) -> Result<(), Difference> {
     let keys = ours
         .keys()

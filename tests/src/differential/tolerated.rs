@@ -1,7 +1,7 @@
-//! The differences that are none. Each one has its reason, and names the peer that differs.
+//! Known, accepted differences, each with its reason and the affected servers.
 //!
-//! An entry is in order only if Redis 8.10 agrees with our node and an older or another server does not, or if the reply
-//! is by nature undetermined. Where our node is wrong, it is mended instead.
+//! An entry is justified only if Redis 8.10 agrees with Almandine and another server does not, or if the reply is
+//! inherently unspecified. Otherwise fix Almandine.
 
 mod arrays;
 mod hashes;
@@ -14,17 +14,16 @@ use super::generate::Step;
 use crate::process::Identity;
 use crate::resp::Value;
 
-/// One difference that is none.
+/// An accepted difference.
 pub struct Tolerated {
     /// `redis` or `valkey`.
     family: &'static str,
     /// The first and the last version that differ.
     versions: ((u32, u32), (u32, u32)),
-    /// Why.
     pub reason: &'static str,
-    /// Whether the servers may hold different things after it; then the chapter ends.
+    /// Whether the datasets may diverge afterwards, which ends the round.
     pub ends_chapter: bool,
-    /// Whether these replies (ours, theirs) are that difference.
+    /// Tests whether a step and its replies (ours, theirs) show this difference.
     is_it: fn(&Step, &Value, &Value) -> bool,
 }
 
@@ -35,7 +34,6 @@ const REDIS_TO_8_2: ((u32, u32), (u32, u32)) = ((7, 0), (8, 2));
 const REDIS_TO_8_8: ((u32, u32), (u32, u32)) = ((7, 0), (8, 8));
 const REDIS_8_2: ((u32, u32), (u32, u32)) = ((8, 2), (8, 2));
 
-/// All of them.
 pub const TOLERATED: &[Tolerated] = &[
     Tolerated {
         family: "redis",
@@ -534,7 +532,7 @@ const ONE_MORE: &str = "MOVE and SISMEMBER take one more word since Valkey 9.2: 
                         so MULTI queues it and COMMAND GETKEYS names the key";
 
 fn has_one_more(step: &Step, ours: &Value, theirs: &Value) -> bool {
-    // COMMAND is asked about such a request, too.
+    // The request may also be an argument of COMMAND.
     let is_it = |word: &Vec<u8>| {
         word.eq_ignore_ascii_case(b"MOVE") || word.eq_ignore_ascii_case(b"SISMEMBER")
     };
@@ -611,7 +609,7 @@ fn is_half_of_all(step: &Step, ours: &Value, theirs: &Value) -> bool {
         && !theirs.is_error()
 }
 
-/// The names of the fields of a map, without those that tell of producers.
+/// Returns a map's field names, except those about producers.
 fn fields_but_producers(reply: &Value) -> Vec<&Value> {
     const PRODUCERS: [&[u8]; 6] = [
         b"idmp-duration",
@@ -651,7 +649,7 @@ const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong ki
 const NO_BOUND: &str = "ERR min or max is not a float";
 const NO_WEIGHT: &str = "ERR One or more scores can't be converted into double";
 
-/// The entry that says why this difference is none.
+/// Returns the entry that covers this difference, if any.
 pub(super) fn find(
     peer: &Identity,
     step: &Step,
@@ -665,7 +663,7 @@ pub(super) fn find(
     suitable.find(|entry| (entry.is_it)(step, ours, theirs))
 }
 
-/// Whether OBJECT ENCODING has answered exactly these two.
+/// Returns whether the step is OBJECT ENCODING and the replies are `our` and `their`.
 fn is_encoding(step: &Step, ours: &Value, theirs: &Value, our: &str, their: &str) -> bool {
     let second = step.request.get(1);
     step.name() == "OBJECT"

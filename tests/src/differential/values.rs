@@ -1,8 +1,8 @@
-//! Arguments that are no keys: values, numbers, members, bounds, patterns, times.
+//! Generators for non-key arguments: values, numbers, members, bounds, patterns and times.
 
 use super::atoms::Draw;
 
-/// What is no number that any command would take for a small positive one, and much else.
+/// Invalid and edge-case arguments. None parses as a small positive number.
 const GARBAGE: &[&str] = &[
     "",
     "abc",
@@ -206,7 +206,7 @@ impl Draw {
         }
     }
 
-    /// Of LSET, which Redis 8.2 cuts to 32 bits.
+    /// Returns a small index, because Redis 8.2 truncates LSET's to 32 bits.
     pub(super) fn place(&mut self) -> Vec<u8> {
         match self.percent(95) {
             true => self.number(-9, 9),
@@ -238,7 +238,7 @@ impl Draw {
         }
     }
 
-    /// Of SETRANGE: what is not small is beyond the longest string.
+    /// Returns a SETRANGE offset that is either small or beyond the maximum string length.
     pub(super) fn offset(&mut self) -> Vec<u8> {
         match self.below(20) {
             0..=16 => self.number(0, 70),
@@ -256,7 +256,7 @@ impl Draw {
         }
     }
 
-    /// For collections that outgrow their packed form.
+    /// Returns a member from a large pool, so that collections outgrow their packed encoding.
     pub(super) fn fresh_member(&mut self) -> Vec<u8> {
         let number = self.below(700);
         format!("m{number}").into_bytes()
@@ -350,7 +350,7 @@ impl Draw {
         self.pick_text(&["news.a", "news.b", "other", "", "news.*", "a\0b"])
     }
 
-    /// Mostly near the equator, so that places meet, but hardly ever the same number twice.
+    /// Returns a coordinate, mostly near zero so that searches find matches, but rarely the same twice.
     pub(super) fn degrees(&mut self, most: usize, edge: &str) -> Vec<u8> {
         let thousandths = match self.below(40) {
             0..=27 => 15_000,
@@ -362,7 +362,7 @@ impl Draw {
         (degrees / 1e3).to_string().into_bytes()
     }
 
-    /// Of an area, in any unit.
+    /// Returns a radius, width or height for a geo search.
     pub(super) fn size(&mut self) -> Vec<u8> {
         match self.below(20) {
             0..=11 => self.number(1, 4_000),
@@ -375,13 +375,13 @@ impl Draw {
         }
     }
 
-    /// What makes little sense wherever it stands.
+    /// Returns an argument that is invalid in most positions.
     pub(super) fn garbage(&mut self) -> Vec<u8> {
         match self.below(10) {
             0 => {
                 let bytes = 0..self.below(6);
                 let mut bytes: Vec<u8> = bytes.map(|_| self.rng.below(256) as u8).collect();
-                // A number would be a time that is near, where a time is asked for.
+                // Avoid plain numbers, which could become a short TTL.
                 if bytes.iter().all(u8::is_ascii_digit) {
                     bytes.push(b'x');
                 }
@@ -392,7 +392,7 @@ impl Draw {
         }
     }
 
-    /// A time from now on: so far away that nothing expires, or not allowed.
+    /// Returns a TTL that is either invalid or too long to expire during the run.
     pub(super) fn duration(&mut self, unit: i64) -> Vec<u8> {
         match self.below(20) {
             0..=16 => ((100_000 + self.below(1_000_000_000) as i64) * unit)
@@ -402,7 +402,7 @@ impl Draw {
         }
     }
 
-    /// A point of time, far away.
+    /// Returns a timestamp that is either invalid or far in the future.
     pub(super) fn moment(&mut self, unit: i64) -> Vec<u8> {
         match self.below(20) {
             0..=11 => ((4_000_000_000 + self.below(9) as i64) * unit)

@@ -1,4 +1,4 @@
-//! Kills of primaries while a copy, a snapshot or a rewrite is being made.
+//! Kills primaries during a full resync, a snapshot or an AOF rewrite.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -11,11 +11,11 @@ use crate::process::wait_until;
 use crate::resp::{Client, Value};
 use crate::sys;
 
-/// How long something goes on before the kill, at most.
+/// Maximum time between starting the operation and the kill.
 const AMID_MAX_MS: usize = 10;
 
 impl Play<'_> {
-    /// A replica that has lost everything copies the primary, which is killed meanwhile.
+    /// Wipes a replica and kills the primary during the resulting full resync.
     pub(super) fn kill_amid_copy(
         &mut self,
         shard: usize,
@@ -39,7 +39,7 @@ impl Play<'_> {
                 });
                 let is_amid = is_copied();
                 watch.mark(shard);
-                // It runs until it is waited for.
+                // The PID stays valid until the process is reaped.
                 is_amid && sys::signal(pid, libc::SIGKILL).is_ok()
             });
             let started = self.stage.cluster.restart(copying);
@@ -55,7 +55,7 @@ impl Play<'_> {
         Ok(vec![victim])
     }
 
-    /// The primary is told to save what it has, and is killed while it does.
+    /// Starts a save with `command` and kills the primary during it.
     pub(super) fn kill_amid_save(
         &mut self,
         shard: usize,
@@ -78,7 +78,7 @@ impl Play<'_> {
     }
 }
 
-/// Whether a section of INFO has one of `signs`.
+/// Returns whether an INFO section contains any of `markers`.
 pub(super) fn says(client: &mut Client, section: &str, signs: &[&str]) -> bool {
     let info = client.call(&["INFO", section]).ok();
     let info = info.and_then(|info| info.text()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The stories by name, and which nodes each needs.
+//! The failover scenarios and the nodes that each needs.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,60 +8,60 @@ use almandine_cluster::topology::AckMode;
 use super::Plan;
 use crate::cluster::Formation;
 
-/// What happens in every round.
+/// The fault injected in every round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Story {
-    /// One primary and one replica: the primary is killed, CLUSTER FAILOVER FORCE makes the replica go on, the dead one comes
-    /// back and follows; the next round goes the other way round.
+    /// With two nodes, the primary is killed, CLUSTER FAILOVER FORCE promotes the replica, and the old primary rejoins.
+    /// The roles alternate each round.
     Reverse,
-    /// A primary is killed, and nobody does anything about it.
+    /// A primary is killed and replaced by automatic failover.
     Automatic,
-    /// The same with two nodes and a witness.
+    /// Like `Automatic`, with two nodes and a witness.
     Witness,
-    /// CLUSTER FAILOVER.
+    /// A switchover with CLUSTER FAILOVER.
     Planned,
-    /// A primary stands still until another one leads, and goes on then.
+    /// A primary is frozen until a replica is promoted, then resumed.
     Frozen,
-    /// A replica stands still, then its primary is killed, then the replica goes on.
+    /// A replica is frozen, its primary is killed, and the replica is resumed.
     FrozenReplica,
-    /// No node reaches the primary any more, nor it any of them, but all clients do.
+    /// The primary is partitioned from its peers but not from clients.
     Partition,
-    /// A primary is killed and starts at once, knowing who it is and nothing else.
+    /// A primary is killed and restarts at once with its identity but no data.
     RestartEmpty,
-    /// A primary is killed while a replica copies it.
+    /// A primary is killed during a replica's full resync.
     FullSync,
     /// A primary is killed while it saves a snapshot.
     Snapshot,
-    /// A primary is killed while it writes its append-only file anew.
+    /// A primary is killed during an AOF rewrite.
     Rewrite,
     /// A primary is killed, then the next one, then both return.
     Double,
-    /// The disk of the primary is full for a while; the primary is killed meanwhile or not.
+    /// The primary's disk is temporarily full, and the primary may be killed meanwhile.
     FullPrimary,
-    /// The same with the disk of a replica.
+    /// Like `FullPrimary`, but a replica's disk is full.
     FullReplica,
-    /// The disk of the primary syncs slowly for a while; the primary is killed meanwhile or not.
+    /// The primary's fsyncs are temporarily slow, and the primary may be killed meanwhile.
     SlowPrimary,
-    /// The same with the disk of a replica.
+    /// Like `SlowPrimary`, but a replica's disk is slow.
     SlowReplica,
 }
 
-/// Which nodes there are.
+/// The nodes of a scenario and their configuration.
 #[derive(Debug, Default)]
 pub(super) struct Cast {
     pub(super) formation: Formation,
     pub(super) shards: usize,
-    /// Of each shard.
+    /// Replicas per shard.
     pub(super) replicas: usize,
     pub(super) witnesses: usize,
     pub(super) ack_mode: AckMode,
     pub(super) has_tls: bool,
     pub(super) breaks_links: bool,
     pub(super) fills_disks: bool,
-    /// There is so much data that a copy of it takes a while.
+    /// Whether to preload enough data for a snapshot to take a while.
     pub(super) takes_copies: bool,
     pub(super) args: &'static [&'static str],
-    /// What nodes say that they do not say otherwise.
+    /// Log warnings expected in this scenario.
     pub(super) announced: &'static [&'static str],
 }
 
@@ -71,7 +71,6 @@ use Story::{
 };
 
 impl Story {
-    /// Every one.
     pub const ALL: [Story; 16] = [
         Reverse,
         Automatic,
@@ -91,7 +90,7 @@ impl Story {
         SlowReplica,
     ];
 
-    /// As it is called on command lines.
+    /// Returns the command-line name.
     pub fn name(self) -> &'static str {
         match self {
             Reverse => "reverse",
@@ -113,12 +112,12 @@ impl Story {
         }
     }
 
-    /// Whether it is played only where strace may trace.
+    /// Returns whether the scenario needs permission to attach strace.
     pub fn needs_strace(self) -> bool {
         matches!(self, SlowPrimary | SlowReplica)
     }
 
-    /// Replicas of each of so many shards.
+    /// Returns the number of replicas per shard.
     fn replicas(self, shards: usize) -> Result<usize, String> {
         match (self, shards) {
             (Reverse | Witness, 1) => Ok(1),
@@ -128,10 +127,10 @@ impl Story {
         }
     }
 
-    /// The nodes it is played with.
+    /// Returns the layout for this scenario.
     ///
     /// # Errors
-    /// It is not about so many shards.
+    /// Fails if the scenario does not support the plan's shard count.
     pub(super) fn cast(self, plan: &Plan) -> Result<Cast, String> {
         if plan.formation == Formation::Group && plan.shards != 1 {
             return Err("a replication group has one shard".to_owned());
@@ -142,7 +141,7 @@ impl Story {
             replicas: self.replicas(plan.shards)?,
             witnesses: match self {
                 Witness => 1,
-                // Two of its three nodes with data are dead at once.
+                // Two of the three data nodes are down at once.
                 Double => 2,
                 _ => 0,
             },
@@ -156,14 +155,14 @@ impl Story {
         })
     }
 
-    /// Whether what was acknowledged and is on no replica may be lost.
+    /// Returns whether acknowledged but unreplicated writes may be lost.
     pub(super) fn may_lose(self, ack_mode: AckMode) -> bool {
         self != Planned && ack_mode == AckMode::Async
     }
 
     fn args(self) -> &'static [&'static str] {
         match self {
-            // Whoever writes to an isolated primary need not wait for long.
+            // Fail writes to an isolated primary quickly.
             Partition => &["--ack-timeout", "1000"],
             SlowPrimary | SlowReplica => &["--appendfsync", "always"],
             _ => &[],

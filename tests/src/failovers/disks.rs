@@ -1,4 +1,4 @@
-//! Disks that are full or slow for a while, and primaries that are killed meanwhile or not.
+//! Temporarily full or slow disks, optionally combined with killing the primary.
 
 use std::time::Instant;
 
@@ -10,11 +10,11 @@ use super::faults::WRITES_AFTER;
 use super::story::Play;
 use crate::process::Trouble;
 
-/// What a file may still grow by on a full disk.
+/// How much a file may still grow on a full disk.
 const ROOM: u64 = 4 << 10;
-/// How long a disk is full or slow before something else happens, at most.
+/// Maximum duration of a disk fault before the next step.
 const TROUBLE_MAX_MS: usize = 1000;
-/// How long a slow disk takes to sync, at most.
+/// Maximum injected fsync delay.
 const SYNC_MAX_MS: usize = 1000;
 
 impl Play<'_> {
@@ -74,7 +74,7 @@ impl Play<'_> {
         })
     }
 
-    /// Everybody runs again, and nobody's disk is in trouble any more.
+    /// Restarts stopped nodes and waits for the shard to recover.
     fn recover(
         &mut self,
         shard: usize,
@@ -94,7 +94,7 @@ impl Play<'_> {
         self.wait_for_writes(watch, WRITES_AFTER)?;
         self.stage.wait_until_whole()?;
         self.report.whole.add(begun.elapsed());
-        // It may have been replaced for its disk.
+        // The disk fault alone may have caused a failover.
         let has_moved = self.stage.primary(shard)? != primary;
         Ok(has_moved.then_some(primary).into_iter().collect())
     }

@@ -1,4 +1,4 @@
-//! What happens in rounds: kills, pauses, partitions, commands. Each returns whose acknowledgements may be lost.
+//! Kills, pauses, partitions and switchovers. Each fault returns the nodes whose acknowledged writes may be lost.
 
 use std::time::Instant;
 
@@ -10,15 +10,16 @@ use super::story::Play;
 use crate::process::{Break, wait_for};
 use crate::resp::Value;
 
-/// How long a replica stands still before its primary dies, and afterwards; a primary lets it go after 1 s.
+/// Maximum time that a replica stays frozen, both before and after its primary is killed. A primary stops waiting for
+/// it after 1 s.
 const FROZEN_MAX_MS: usize = 2000;
-/// How long a primary is isolated after another one leads, at most.
+/// Maximum time that a primary stays isolated after the failover.
 const ISOLATED_MAX_MS: usize = 1000;
-/// Writes of each shard by which it has gone on.
+/// Writes per shard that count as having recovered.
 pub(super) const WRITES_AFTER: u64 = 100;
 
 impl Play<'_> {
-    /// The primary of the shard, which something is about to happen to.
+    /// Returns the shard's primary and records a fault against it.
     pub(super) fn victim(&mut self, shard: usize) -> Result<usize, String> {
         let victim = self.stage.primary(shard)?;
         self.report.of_leaders += usize::from(self.stage.leads_log(victim));
@@ -26,7 +27,7 @@ impl Play<'_> {
         Ok(victim)
     }
 
-    /// A replica of the shard.
+    /// Returns a random replica of the shard.
     pub(super) fn replica(&mut self, shard: usize, primary: usize) -> usize {
         let members = self.stage.members(shard).iter().copied();
         let replicas: Vec<usize> = members.filter(|member| *member != primary).collect();
@@ -48,7 +49,7 @@ impl Play<'_> {
         Ok(vec![victim])
     }
 
-    /// Nobody takes a process for dead that lives.
+    /// Checks that no live process was reported as exited.
     fn must_be_in_doubt(&self, known: usize) -> Result<(), String> {
         match self.stage.known_ends() == known {
             true => Ok(()),
@@ -56,7 +57,7 @@ impl Play<'_> {
         }
     }
 
-    /// Others go on without the killed one, then it follows them.
+    /// Waits for the failover, restarts the victim and waits until it rejoins as a replica.
     pub(super) fn come_back(
         &mut self,
         shard: usize,
@@ -70,7 +71,7 @@ impl Play<'_> {
         self.wait_for_writes(watch, WRITES_AFTER)
     }
 
-    /// Somebody takes writes.
+    /// Waits until the shard accepts writes again, and records the downtime.
     pub(super) fn go_on(&mut self, shard: usize, watch: &Watch) -> Result<(), String> {
         let gap = wait_for(PATIENCE, || watch.first_after_mark(shard));
         self.report.gap.add(gap.ok_or("nobody takes writes")?);
@@ -87,7 +88,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// The primary stands still until another one leads.
+    /// Freezes the primary until a replica is promoted.
     pub(super) fn freeze(&mut self, shard: usize, watch: &Watch) -> Result<Vec<usize>, String> {
         let victim = self.victim(shard)?;
         let known = self.stage.known_ends();
@@ -103,7 +104,7 @@ impl Play<'_> {
         Ok(vec![victim])
     }
 
-    /// A replica stands still, and sooner or later the primary dies; then the replica is there again.
+    /// Freezes a replica, kills the primary after a random delay, and resumes the replica.
     pub(super) fn freeze_and_kill(
         &mut self,
         shard: usize,
@@ -122,7 +123,7 @@ impl Play<'_> {
         Ok(vec![victim])
     }
 
-    /// Nobody but the clients reaches the primary, until another one leads and for a while after.
+    /// Partitions the primary from its peers until some time after the failover.
     pub(super) fn isolate(&mut self, shard: usize, watch: &Watch) -> Result<Vec<usize>, String> {
         let victim = self.victim(shard)?;
         let how = [Break::Closed, Break::Silent][self.rng.below(2)];
@@ -166,7 +167,7 @@ impl Play<'_> {
             self.stage.cluster.kill(victim);
             victims.push(victim);
             self.go_on(shard, watch)?;
-            // Nobody else may follow it before somebody has all that it acknowledges.
+            // Before the next kill, a replica must have everything that the new primary acknowledges.
             let is_safe = |stage: &Stage| stage.is_safe_without_primary(shard, &victims);
             self.stage.wait("a replica has everything", is_safe)?;
         }
@@ -197,7 +198,7 @@ impl Play<'_> {
         }
     }
 
-    /// A replica is told to lead, and agrees.
+    /// Sends a promotion command to a replica, which must accept it.
     fn command(&mut self, replica: usize, line: &str) -> Result<(), String> {
         let begun = Instant::now();
         match self.stage.cluster.try_call(replica, line)? {

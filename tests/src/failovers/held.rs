@@ -1,15 +1,15 @@
-//! What nodes hold of memory and descriptors as time goes by.
+//! Tracks each node's memory and file descriptors to detect leaks.
 
 use std::fmt;
 use std::time::Instant;
 
 use crate::cluster::Cluster;
 
-/// More memory and descriptors than before that a node may hold. It is not always the same process, nor does it always lead.
+/// Allowed growth. Usage varies because nodes restart and change roles.
 const MEMORY_MARGIN: u64 = 32 << 20;
 const FILES_MARGIN: u64 = 32;
 
-/// Of every node, one look after the other.
+/// A time series for each node.
 #[derive(Debug)]
 pub struct Held {
     begun: Instant,
@@ -46,8 +46,8 @@ impl Held {
         }
     }
 
-    /// Who held more in the second half of the time than in the first and a margin. The first look does not count: nothing had
-    /// its size yet.
+    /// Describes the first node whose peak in the second half of the run exceeds that in the first half by more than
+    /// the margin. Skips the first sample as warm-up.
     pub(super) fn growth(&self) -> Option<String> {
         for (number, looks) in self.nodes.iter().enumerate() {
             let looks = looks.get(1..).unwrap_or_default();
@@ -78,7 +78,7 @@ fn files(look: &Look) -> u64 {
     look.files
 }
 
-/// By how much something grows in ten minutes, by the line that fits best.
+/// Returns the least-squares growth per ten minutes.
 fn slope(looks: &[Look], part: fn(&Look) -> u64) -> f64 {
     let count = looks.len() as f64;
     let mean = |of: &dyn Fn(&Look) -> f64| looks.iter().map(of).sum::<f64>() / count;

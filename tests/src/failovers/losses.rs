@@ -1,4 +1,4 @@
-//! Every story in both modes, and a table of what was lost.
+//! Runs every scenario in both ack modes and tabulates the lost writes.
 
 use std::fmt::{self, Write};
 use std::time::Duration;
@@ -8,22 +8,22 @@ use almandine_cluster::topology::AckMode;
 use super::{Formation, Plan, Report, Story, run};
 use crate::process::Tool;
 
-/// Of one story in one mode.
+/// The result of one scenario in one mode.
 #[derive(Debug)]
 pub struct Row {
     pub plan: Plan,
     pub report: Report,
 }
 
-/// See the module.
+/// The loss table.
 #[derive(Debug, Default)]
 pub struct Losses {
     pub rows: Vec<Row>,
-    /// Stories that cannot be played here.
+    /// Scenarios that cannot run on this host.
     pub left_out: Vec<Story>,
 }
 
-/// Plays `stories` in both modes, so many rounds of each; whatever must not be is in the table.
+/// Runs `times` rounds of each scenario in both modes. Violations are recorded in the table.
 pub fn play(
     stories: &[Story],
     times: usize,
@@ -44,7 +44,7 @@ pub fn play(
                 story: *story,
                 shards: 1,
                 times,
-                // So that no two of them do the same.
+                // Give each run a different seed.
                 seed: seed + losses.rows.len() as u64,
                 writers,
                 ack_mode,
@@ -104,12 +104,12 @@ impl Row {
 }
 
 impl Losses {
-    /// Of all rows.
+    /// Returns the total number of injected faults.
     pub fn faults(&self) -> usize {
         self.rows.iter().map(|row| row.report.faults).sum()
     }
 
-    /// The first thing that must not be.
+    /// Returns the first violation, if any.
     pub fn fault(&self) -> Option<&str> {
         let mut faults = self
             .rows

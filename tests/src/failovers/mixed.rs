@@ -1,4 +1,4 @@
-//! Commands of many kinds to a few keys of a shard, wherever that is. What they answer does not matter, only that nodes stand them.
+//! A mixed background workload on a few keys of a shard. Replies are not checked; the nodes only have to survive it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use almandine_storage::Rng;
 use crate::process::wait_until;
 use crate::resp::Client;
 
-/// KEY stands for a key, N for a number.
+/// Templates in which KEY is replaced by a key and N by a number.
 const COMMANDS: &[&str] = &[
     "SET s:KEY N",
     "SET s:KEY N PX 500",
@@ -45,10 +45,10 @@ const COMMANDS: &[&str] = &[
 const KEYS: usize = 50;
 const NUMBERS: usize = 200;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two commands.
+/// Delay between commands.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// Sends such commands until it is over, to keys that `tag` gives a slot; how many were answered without an error.
+/// Sends random commands on keys with hash tag `tag` until stopped. Returns how many succeeded.
 pub(super) fn play(addresses: &[SocketAddr], tag: &str, seed: u64, watch: &Watch) -> u64 {
     let mut rng = Rng::new(seed);
     let mut answered = 0;
@@ -64,7 +64,7 @@ pub(super) fn play(addresses: &[SocketAddr], tag: &str, seed: u64, watch: &Watch
         });
         match ask(&mut kept, addresses[target], &words.collect::<Vec<_>>()) {
             true => answered += 1,
-            // Somebody else may lead.
+            // The primary may have changed.
             false => {
                 kept = None;
                 target = (target + 1) % addresses.len();

@@ -1,28 +1,29 @@
-//! Primaries are killed or replaced under load, again and again: somebody else goes on, and what was replicated is there.
+//! Repeated failovers and switchovers under load. The shard must recover and keep every replicated write.
 //!
-//! Writers follow the slots of their keys as clients of a cluster do. Each sends 0, 1, 2, ... by RPUSH, SADD, XADD and a script
-//! that writes to two keys, and counts with INCR. It never sends a number again whose fate it does not know: so a gap is a loss, a
-//! repetition a duplicate, and a number in one of the two keys half a script. Every second one asks with WAIT whether a replica
-//! has what was acknowledged: of that nothing may ever be lost. What others lose is counted: it must be the last that the killed
-//! node has acknowledged, with nothing behind it that is there, within [`LOST_SPAN_MAX`]. Where the nodes wait for their replicas
-//! before they acknowledge, nothing may be lost at all; what was answered UNCERTAIN may be there or not. Readers ask every node,
-//! and no two nodes may answer for a shard at once.
+//! Writers follow redirections like cluster clients. Each sends 0, 1, 2, ... with RPUSH, SADD, XADD and a two-key
+//! script, and counts with INCR. A write with an unknown outcome is never retried, so a gap is a loss, a repeat is a
+//! duplicate, and a number in only one of the two keys is a partially applied script.
+//!
+//! Every second writer uses WAIT, and its confirmed writes must never be lost. The other writers may lose only the tail
+//! that the killed node acknowledged within [`LOST_SPAN_MAX`]. In durable mode no acknowledged write may be lost; a
+//! write that got UNCERTAIN may or may not be present. Readers query every node to check that no two nodes serve a
+//! shard at once.
 //!
 //! ```text
-//!   mod.rs       what is played
-//!   cast.rs      the stories by name, and which nodes each needs
-//!   story.rs     the rounds
-//!   faults.rs    what happens in them: kills, pauses, partitions, commands
-//!   amid.rs      kills while a copy, a snapshot or a rewrite is being made
-//!   disks.rs     disks that are full or slow
-//!   readers.rs   who answers for a shard
-//!   stage.rs     the cluster: its shards, who leads, whether everybody is back
-//!   report.rs    what was seen
-//!   losses.rs    every story in both modes, and a table of what was lost
-//!   soak.rs      faults of all kinds for a long time
-//!   history/     client histories under faults and operator actions, checked for linearizability
-//!   mixed.rs     commands of many kinds meanwhile
-//!   held.rs      what nodes hold of memory and descriptors meanwhile
+//!   mod.rs         test settings
+//!   scenario.rs    the scenarios and the nodes that each needs
+//!   runner.rs      runs the rounds
+//!   faults.rs      kills, pauses, partitions and switchovers
+//!   interrupts.rs  kills during a full resync, a snapshot or an AOF rewrite
+//!   disks.rs       full and slow disks
+//!   readers.rs     detects two primaries in a shard
+//!   fixture.rs     the cluster, its primaries and its health
+//!   report.rs      results
+//!   losses.rs      runs every scenario in both modes and tabulates the losses
+//!   soak.rs        a long run with faults of all kinds
+//!   history/       client histories under faults and operator actions, checked for linearizability
+//!   mixed.rs       a mixed background workload
+//!   resources.rs   tracks memory and file descriptor usage
 //! ```
 
 mod amid;
@@ -48,27 +49,26 @@ pub use cast::Story;
 pub use report::Report;
 pub use story::run;
 
-/// What a node acknowledges without a replica may be lost if it is the last that it does: so much of it, as long as the lease of an
-/// isolated one lasts.
+/// The longest tail of unreplicated writes that may be lost, which is the lease of an isolated primary.
 pub const LOST_SPAN_MAX: Duration = Duration::from_millis(500);
 
-/// What is played.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub formation: Formation,
     pub story: Story,
-    /// One has two replicas in most stories, three have one each.
+    /// In most scenarios a single shard has two replicas; three shards have one each.
     pub shards: usize,
-    /// Rounds.
+    /// Number of rounds.
     pub times: usize,
-    /// Decides the moments and the victims.
+    /// Seed for the timing and the victims.
     pub seed: u64,
-    /// Clients of each shard.
+    /// Writers per shard.
     pub writers: usize,
-    /// If it is durable nothing that was acknowledged may be lost.
+    /// In durable mode no acknowledged write may be lost.
     pub ack_mode: AckMode,
-    /// How long clients write before something happens, at least. Right after a change of the voters a failover takes longer.
+    /// Minimum time under load before each fault. A failover takes longer right after the voter set changes.
     pub rest: Duration,
-    /// Whether nodes show each other certificates, and encrypt all that they say.
+    /// Whether the nodes use mutual TLS between them.
     pub has_tls: bool,
 }

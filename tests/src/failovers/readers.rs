@@ -1,4 +1,4 @@
-//! Who answers for a shard: every node of it is asked all the time, whoever leads it.
+//! Continuously reads from every node of a shard, to detect two nodes serving it at once.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,12 +8,12 @@ use almandine_probe::Watch;
 use crate::process::wait_until;
 use crate::resp::Client;
 
-/// Between two requests.
+/// Delay between requests.
 const PAUSE: Duration = Duration::from_millis(4);
-/// Longer than a node stands still.
+/// Longer than any node stays frozen.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Reads `key` from the node at `address` until it is over. Who does not lead the shard refuses.
+/// Reads `key` from `address` until stopped and records each success. Only a primary should serve the read.
 pub(super) fn read(address: SocketAddr, shard: usize, key: &str, watch: &Watch) {
     let mut client = None;
     while !watch.is_over() {

@@ -1,49 +1,50 @@
-//! What was seen.
+//! The results of a failover run.
 
 use std::fmt;
 use std::time::Duration;
 
 use almandine_probe::Found;
 
-/// What was seen; all of it right, except a fault if there is one.
+/// Statistics of a run, and the violation that ended it, if any.
 #[derive(Debug, Default)]
 pub struct Report {
     pub rounds: usize,
-    /// Nodes that were killed, stopped, cut off or given a bad disk.
+    /// Kills, freezes, partitions and disk faults injected.
     pub faults: usize,
-    /// Kills that came while what the story is about went on.
+    /// Kills that interrupted the targeted resync, snapshot or rewrite.
     pub amid: usize,
-    /// Kills after which somebody knew that the process has ended.
+    /// Kills after which a peer detected that the process had exited.
     pub known_ends: usize,
-    /// Rounds whose victim led the log as well.
+    /// Rounds whose victim was also the Raft leader.
     pub of_leaders: usize,
     pub acknowledged: u64,
-    /// Of these, those that a replica had for certain.
+    /// Acknowledged writes confirmed to be on a replica.
     pub replicated: u64,
     /// Acknowledged, but on no replica when the node was killed.
     pub lost: u64,
-    /// How long before the last acknowledgement of its node the first of them was acknowledged, at most.
+    /// The longest time between a node's first lost write and its last acknowledgement.
     pub lost_span: Duration,
-    /// Nobody knows their fate; they were there.
+    /// Writes with an unknown outcome that turned out to be present.
     pub unheard: u64,
-    /// Nobody knows their fate; they were not there.
+    /// Writes with an unknown outcome that turned out to be absent.
     pub unheard_gone: u64,
-    /// What writers of shards saw that were not concerned.
+    /// Errors seen by writers of unaffected shards.
     pub errors_elsewhere: u64,
-    /// How long CLUSTER FAILOVER took to answer.
+    /// Latency of CLUSTER FAILOVER.
     pub command: Durations,
-    /// From the kill to the answer of the first write that was sent after it; in planned ones the longest time without one.
+    /// Time from the kill to the first acknowledgement of a later write. For a switchover, the longest time without
+    /// one.
     pub gap: Durations,
-    /// From the start of the killed node until it follows.
+    /// Time from restarting the victim until it replicates again.
     pub following: Durations,
-    /// From the start of the killed node until everything is as it was.
+    /// Time from restarting the victim until the cluster is healthy.
     pub whole: Durations,
-    /// What must not be, and has ended the story.
+    /// The failed check that ended the run.
     pub fault: Option<String>,
 }
 
 impl Report {
-    /// One more has told what it found.
+    /// Adds one writer's results.
     pub(super) fn add(&mut self, found: &Found) {
         self.acknowledged += found.acknowledged;
         self.replicated += found.replicated;
@@ -53,10 +54,10 @@ impl Report {
         self.unheard_gone += found.unheard_gone;
     }
 
-    /// Itself, if all of it is right.
+    /// Returns the report if the run passed.
     ///
     /// # Errors
-    /// What must not be.
+    /// Returns the violation otherwise.
     pub fn verdict(self) -> Result<Report, String> {
         match self.fault {
             Some(fault) => Err(fault),
@@ -104,7 +105,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// How long something took, each time.
+/// A series of measured durations.
 #[derive(Debug, Default)]
 pub struct Durations(Vec<Duration>);
 
@@ -113,12 +114,11 @@ impl Durations {
         self.0.push(duration);
     }
 
-    /// Of the last time.
     pub(super) fn last_ms(&self) -> u128 {
         self.0.last().map_or(0, Duration::as_millis)
     }
 
-    /// For people; nothing if there was none.
+    /// Formats the median, p99 and maximum, or returns `None` if there are no samples.
     fn figures(&self) -> Option<String> {
         let mut sorted = self.0.clone();
         sorted.sort_unstable();

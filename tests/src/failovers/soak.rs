@@ -1,8 +1,7 @@
-//! A fault every few seconds for a long time: everything recovers, nothing that was acknowledged is lost, nothing grows.
+//! A long run with a fault every few seconds. The cluster must recover, lose no acknowledged write and leak nothing.
 //!
-//! Three shards of two nodes and a witness, which acknowledge what their replicas have. Nobody waits until a fault is overcome before
-//! the next one comes. Now and then faults pause: everything must be whole then, what was acknowledged must be there, and what every
-//! node holds of memory and descriptors is looked at.
+//! It uses three two-node shards and a witness in durable mode. Faults do not wait for recovery from the previous one.
+//! Periodically they pause, and the test checks cluster health, acknowledged writes, memory and file descriptors.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,39 +20,39 @@ use crate::process::{Break, wait_until};
 use crate::resp::{Client, Value};
 
 const SHARDS: usize = 3;
-/// How long a node is dead, stands still or is cut off, at most.
+/// Maximum time that a node stays killed, frozen or partitioned.
 const TROUBLE_MAX_MS: usize = 3000;
-/// Nodes that die at once, at most.
+/// Maximum number of nodes killed at once.
 const VICTIMS_MAX: usize = 3;
 
-/// What is played.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub time: Duration,
-    /// From one fault to the next, unless that one lasts longer.
+    /// Minimum time between the starts of two faults.
     pub pause: Duration,
-    /// Faults until everything must be whole.
+    /// Faults between health checks.
     pub faults: usize,
     pub seed: u64,
-    /// Of each shard.
+    /// Writers per shard.
     pub writers: usize,
 }
 
-/// What was seen; all of it right, except a fault if there is one.
+/// Statistics of a run, and the violation that ended it, if any.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// By kind.
+    /// Fault counts by kind.
     pub faults: BTreeMap<&'static str, usize>,
-    /// Times at which everything was whole again.
+    /// Health checks passed.
     pub checks: usize,
-    /// Failovers that a replica was told to do and could not.
+    /// Manual failovers that were rejected or had no replica.
     pub refused: usize,
     pub acknowledged: u64,
-    /// Of commands of other kinds.
+    /// Successful commands of the mixed workload.
     pub answered: u64,
-    /// What nobody knows of: what was there, and what was not.
+    /// Writes with an unknown outcome: (kept, lost).
     pub unheard: (u64, u64),
-    /// The longest time until everything was whole.
+    /// The longest time until the cluster was healthy.
     pub whole: Duration,
     /// The longest time for which a shard took no writes.
     pub gap: Duration,
@@ -82,7 +81,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// Plays `plan` until its end, or until something is seen that must not be.
+/// Runs `plan` to the end or to the first violation.
 pub fn play(plan: &Plan, mut tell: impl FnMut(&str)) -> Report {
     let mut report = Report::default();
     let cast = Cast {
@@ -144,7 +143,7 @@ impl Soak<'_> {
         (0..SHARDS * self.plan.writers).map(writer).collect()
     }
 
-    /// Some faults under load, then a look at everything.
+    /// Injects a series of faults under load, then runs all checks.
     fn chapter(&mut self, writers: &mut [Writer]) -> Result<(), String> {
         let watch = Watch::new(SHARDS);
         let epoch = self.stage.epoch()?;
@@ -188,7 +187,7 @@ impl Soak<'_> {
         Ok(())
     }
 
-    /// One fault after the other; everything is whole at the end.
+    /// Injects faults in sequence, then waits until the cluster is healthy.
     fn suffer(&mut self, watch: &Watch) -> Result<(), String> {
         for shard in 0..SHARDS {
             wait_for_writes(watch, shard, 1)?;
@@ -211,7 +210,7 @@ impl Soak<'_> {
         Ok(())
     }
 
-    /// It is over when this returns, but not what it has caused.
+    /// Injects and heals one random fault without waiting for recovery. Returns its kind.
     fn fault(&mut self, watch: &Watch) -> Result<&'static str, String> {
         let victim = self.rng.below(self.stage.cluster.count());
         match self.rng.below(6) {
@@ -264,7 +263,7 @@ impl Soak<'_> {
         Ok(())
     }
 
-    /// Some replica is told to lead, if there is one. It may have reasons not to.
+    /// Sends a failover command to a replica of a random shard. A rejection is counted, not an error.
     fn command(&mut self, line: &str) -> Result<(), String> {
         let shard = self.rng.below(SHARDS);
         let mut members = self.stage.members(shard).iter().copied();

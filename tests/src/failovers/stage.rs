@@ -1,4 +1,4 @@
-//! The cluster of a story: its shards, who leads, whether everybody is there.
+//! The cluster for a failover scenario: setup, role queries and health checks.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,24 +14,24 @@ use crate::cluster::{Cluster, Formation, Plan as Nodes};
 use crate::process::wait_until;
 use crate::resp::Value;
 
-/// A busy machine may need long.
+/// Generous, because tests share the host.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
-/// Values, and words of 8 bytes in each, that a shard is filled with.
+/// Filler values per shard, each of `FILLER_WORDS` 8-byte words.
 const FILLERS: usize = 8;
 const FILLER_SEED: u64 = 1;
 const FILLER_WORDS: usize = 128 << 10;
-/// The log is kept by so many at most.
+/// Maximum number of Raft voters.
 const VOTERS_MAX: usize = 5;
 
-/// See the module.
+/// A running cluster and its expected layout.
 pub(super) struct Stage {
     pub(super) cluster: Cluster,
-    /// Numbers of nodes.
+    /// The node indexes of each shard.
     shards: Vec<Vec<usize>>,
     voters: usize,
     ack_mode: AckMode,
     formation: Formation,
-    /// Restarted nodes read its files.
+    /// Kept alive because restarted nodes read its certificates.
     _authority: Option<Authority>,
 }
 
@@ -50,7 +50,7 @@ impl Deployment for Stage {
 }
 
 impl Stage {
-    /// The cluster that `cast` describes, with everybody in their place.
+    /// Starts the cluster described by `layout` and waits until it is healthy.
     pub(super) fn start(cast: &Cast) -> Result<Stage, String> {
         let count = cast.shards * (1 + cast.replicas);
         let args = ["--appendonly", "yes", "--ack-mode", cast.ack_mode.name()];
@@ -93,7 +93,7 @@ impl Stage {
         };
         if cast.formation == Formation::Cluster {
             stage.wait("all know each other", |stage| {
-                // Who holds no data is shown to nobody.
+                // Witnesses do not count as known nodes.
                 (0..count).all(|number| {
                     stage.cluster_info(number, "cluster_known_nodes") == Some(count as u64)
                 })
@@ -121,7 +121,7 @@ impl Stage {
         }
     }
 
-    /// What makes a replica lead while its primary is there, and when that is gone.
+    /// Returns the commands for a switchover and for a forced failover.
     pub(super) fn succession_commands(&self) -> [&'static str; 2] {
         match self.formation {
             Formation::Cluster => ["CLUSTER FAILOVER", "CLUSTER FAILOVER FORCE"],
@@ -133,7 +133,7 @@ impl Stage {
         shard * SLOTS / self.shards.len()
     }
 
-    /// A word that gives a key a slot of the shard; another one for each number.
+    /// Returns a hash tag that maps to `shard`, distinct for each `number`.
     pub(super) fn tag(&self, shard: usize, number: usize) -> String {
         let slots = self.first_slot(shard)..self.first_slot(shard + 1);
         let words = (0..).map(|n| format!("{number}-{n}"));
@@ -141,7 +141,7 @@ impl Stage {
         words.filter(is_here).take(1).collect()
     }
 
-    /// Gives every shard so much data that a copy of it takes a while.
+    /// Loads enough data into every shard for a snapshot to take a while.
     fn fill(&self, rng: &mut Rng) -> Result<(), String> {
         for shard in 0..self.shards.len() {
             let mut client = self.cluster.client(self.primary(shard)?);
@@ -160,12 +160,12 @@ impl Stage {
         self.wait("replicas hold the same", Stage::is_same_everywhere)
     }
 
-    /// Where clients find a node.
+    /// Returns a node's client address.
     pub(super) fn address(&self, number: usize) -> SocketAddr {
         self.cluster.address(number)
     }
 
-    /// Every node with data, and its shard.
+    /// Returns the shard and address of every data node.
     pub(super) fn all_members(&self) -> Vec<(usize, SocketAddr)> {
         let numbered = self.shards.iter().enumerate();
         let members =
@@ -175,7 +175,7 @@ impl Stage {
             .collect()
     }
 
-    /// The highest epoch of a shard that anybody knows; every change of a primary raises it.
+    /// Returns the highest epoch that any node reports. Every change of primary raises it.
     pub(super) fn epoch(&self) -> Result<u64, String> {
         let epochs = self.shards.iter().flatten().filter_map(|number| {
             if self.formation == Formation::Group {
@@ -202,7 +202,8 @@ impl Stage {
         self.voters = voters_among(self.cluster.count());
     }
 
-    /// Nobody has answered for a shard but those who came to lead it, one after the other, since the highest epoch was `epoch`.
+    /// Checks for split brain: the node serving a shard must not have changed more often than the epoch has risen since
+    /// `epoch`.
     pub(super) fn compare_turns(&self, watch: &Watch, epoch: u64) -> Result<(), String> {
         let decided = self.epoch()?.saturating_sub(epoch);
         for shard in 0..self.shards.len() {
@@ -224,7 +225,7 @@ impl Stage {
         }
     }
 
-    /// What is not yet as it should be.
+    /// Returns why the cluster is unhealthy, or `None` if it is healthy.
     pub(super) fn missing(&self) -> Option<String> {
         for (shard, members) in self.shards.iter().enumerate() {
             let Ok(primary) = self.primary(shard) else {
@@ -256,7 +257,8 @@ impl Stage {
         None
     }
 
-    /// Whether a replica other than the `dead` ones has all that was acknowledged, as far as the mode asks for it, or none is left.
+    /// Returns whether the primary may be killed next: a replica is in sync, the mode is async, or all replicas are
+    /// `dead`.
     pub(super) fn is_safe_without_primary(&self, shard: usize, dead: &[usize]) -> bool {
         let left = self.shards[shard].len() - dead.len();
         let in_sync = self
@@ -266,7 +268,7 @@ impl Stage {
         left < 2 || self.ack_mode == AckMode::Async || in_sync.is_some_and(|count| count > 0)
     }
 
-    /// How many replicas have all that a primary has acknowledged, if it waits for them.
+    /// Returns a primary's number of in-sync replicas, or `None` outside durable mode.
     fn in_sync(&self, number: usize) -> Option<usize> {
         let info = self
             .cluster
@@ -278,13 +280,13 @@ impl Stage {
         after("insync_replicas:")?.parse().ok()
     }
 
-    /// How often nodes have said that the process of another has ended.
+    /// Counts the log lines in which a node detected that a peer's process had exited.
     pub(super) fn known_ends(&self) -> usize {
         let logs = self.cluster.logs();
         logs.matches("The process of a node has ended").count()
     }
 
-    /// Waits until a member of the shard other than this one leads it by its own word.
+    /// Waits until a member of `shard` other than `number` reports the primary role.
     pub(super) fn wait_until_led_without(&self, shard: usize, number: usize) -> Result<(), String> {
         self.wait("another one leads", |stage| {
             stage.primary_other_than(shard, number).is_some()
@@ -298,12 +300,12 @@ impl Stage {
         others.find(|member| self.is_primary(*member))
     }
 
-    /// Whoever leads the shard by its own word; it leads alone.
+    /// Returns the member of `shard` that reports the primary role. Fails unless there is exactly one.
     pub(super) fn primary(&self, shard: usize) -> Result<usize, String> {
         self.primary_among(self.shards[shard].iter().copied())
     }
 
-    /// Who leads the log, and how many vote.
+    /// Returns the Raft leader and the voter count that a node reports.
     fn voters(&self, number: usize) -> Option<(Option<String>, usize)> {
         if self.formation == Formation::Group {
             let field = |name: &str| self.cluster.group_field(number, name);
@@ -314,13 +316,12 @@ impl Stage {
             .map(|raft| (raft.leader, raft.voters))
     }
 
-    /// Whether a node leads the log.
     pub(super) fn leads_log(&self, number: usize) -> bool {
         let leader = self.voters(number).and_then(|(leader, _)| leader);
         leader == Some(self.cluster.id(number))
     }
 
-    /// Whether all nodes of every shard hold the same.
+    /// Returns whether the nodes of each shard have the same DEBUG DIGEST.
     pub(super) fn is_same_everywhere(&self) -> bool {
         self.shards
             .iter()

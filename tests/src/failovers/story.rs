@@ -1,4 +1,4 @@
-//! The rounds of each story.
+//! Runs the rounds of a scenario.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -11,10 +11,10 @@ use super::{Formation, LOST_SPAN_MAX, Plan, Report, Story, readers};
 use crate::process::wait_until;
 use crate::resp::Client;
 
-/// Writes of each shard before something happens, at most.
+/// Maximum writes per shard before the fault.
 const WRITES_MAX: usize = 1500;
 
-/// Plays `plan` until its end, or until something is seen that must not be.
+/// Runs `plan` to the end or to the first violation.
 pub fn run(plan: &Plan, mut tell: impl FnMut(&str)) -> Report {
     let mut report = Report::default();
     let stage = match plan.story.cast(plan).and_then(|cast| Stage::start(&cast)) {
@@ -56,7 +56,7 @@ fn writer(stage: &Stage, plan: &Plan, number: usize) -> Writer {
     )
 }
 
-/// See the module.
+/// The state of a running scenario.
 pub(super) struct Play<'a> {
     pub(super) plan: &'a Plan,
     pub(super) stage: Stage,
@@ -86,7 +86,7 @@ impl Play<'_> {
         let keys: Vec<String> = (0..self.plan.shards)
             .map(|shard| format!("read:{{{}}}", self.stage.tag(shard, 0)))
             .collect();
-        // Replicas of a group answer readers, too.
+        // A group's replicas also serve reads, so reads cannot detect two primaries.
         let asked = match self.plan.formation {
             Formation::Cluster => self.stage.all_members(),
             Formation::Group => Vec::new(),
@@ -104,7 +104,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// Returns whose acknowledgements may be lost.
+    /// Injects the scenario's fault. Returns the nodes whose acknowledged writes may be lost.
     fn act(&mut self, shard: usize, watch: &Watch) -> Result<Vec<usize>, String> {
         let writes = 1 + self.rng.below(WRITES_MAX) as u64;
         let begun = Instant::now();
@@ -138,7 +138,7 @@ impl Play<'_> {
         Ok(killed)
     }
 
-    /// So many more in every shard.
+    /// Waits until every shard has acknowledged `count` more writes.
     pub(super) fn wait_for_writes(&self, watch: &Watch, count: u64) -> Result<(), String> {
         for shard in 0..self.plan.shards {
             wait_for_writes(watch, shard, count)?;
@@ -146,7 +146,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// Something of the nodes that also changes what is known of them.
+    /// Waits for a condition that needs mutable access to the runner.
     pub(super) fn wait_for(
         &mut self,
         what: &str,
@@ -158,7 +158,6 @@ impl Play<'_> {
         }
     }
 
-    /// Some time, at most so much.
     pub(super) fn pass(&mut self, most_ms: usize, watch: &Watch) {
         let time = Duration::from_millis(self.rng.below(most_ms) as u64);
         wait_until(time, || watch.is_over());

@@ -1,12 +1,13 @@
-//! `kill -9` at random moments under load, again and again: what was acknowledged is there after the restart, and what is
-//! there beyond was under way.
+//! Repeatedly kills a node under load with `kill -9`. After a restart it must hold every acknowledged write, and
+//! otherwise only writes that were in flight.
 //!
-//! Each writer has a list, a set, a counter, a stream and what a script writes of its own, and writes 0, 1, 2, ... to them, so a history can be checked in
-//! one pass: a gap is a loss, a repetition a duplicate, and the length must lie between what was acknowledged and what was
-//! sent. SET and GET would hide all of this.
+//! Each writer appends 0, 1, 2, ... to its own list, set, counter, stream and script-written keys. A history can then
+//! be checked in one pass: a gap is a loss, a repeat is a duplicate, and the length must lie between the acknowledged
+//! and the sent count. SET and GET would hide such errors.
 //!
 //! ```text
-//!   mod.rs       start, load, kill, start again, compare        writer.rs    one connection that writes as fast as it can
+//!   mod.rs       start, load, kill, restart, compare
+//!   writer.rs    a connection that writes as fast as it can
 //! ```
 
 mod writer;
@@ -21,34 +22,34 @@ use almandine_storage::Rng;
 use self::writer::{Found, Writer};
 use crate::process::{Directory, Running, Server, Start, wait_until};
 
-/// How long a load may take to come to the moment of its end.
+/// Time allowed for the load to reach the kill point.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Kills between which the history goes on; then it begins anew, so that it does not grow for ever.
+/// The keys are flushed after this many kills, to bound their size.
 const KILLS_PER_HISTORY: usize = 5;
 
-/// What is played.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// How often the node is killed.
     pub times: usize,
-    /// Decides the moments and the requests.
+    /// Seed for the kill points and the requests.
     pub seed: u64,
     /// Connections that write.
     pub writers: usize,
-    /// A node is killed after at most so many acknowledged requests.
+    /// Maximum number of acknowledged requests before a kill.
     pub writes_max: u64,
 }
 
-/// What was seen; all of it right.
+/// Statistics of a successful run.
 #[derive(Debug, Default)]
 pub struct Report {
     /// How often the node was killed.
     pub kills: usize,
     /// Writes that were acknowledged.
     pub acknowledged: u64,
-    /// Writes that were under way when the node was killed and were there afterwards.
+    /// Unacknowledged writes that were present after the restart.
     pub under_way: u64,
-    /// Times that a torn end was cut.
+    /// Rounds in which the log reported a torn AOF tail.
     pub torn: usize,
 }
 
@@ -62,10 +63,10 @@ impl fmt::Display for Report {
     }
 }
 
-/// Plays `plan`.
+/// Runs `plan`.
 ///
 /// # Errors
-/// What was lost or came twice, or why the node did not start.
+/// Fails if a write is lost or duplicated, or if the node does not start.
 pub fn run(plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Report, String> {
     let mut rng = Rng::new(plan.seed);
     let (mut report, dir) = (Report::default(), Directory::new());

@@ -1,4 +1,4 @@
-//! One connection that writes numbers in order, and what it may find of them afterwards.
+//! A connection that writes consecutive numbers and verifies them after a restart.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,10 +7,9 @@ use almandine_storage::Rng;
 
 use crate::resp::{Client, Value, encode_request};
 
-/// Requests on their way at a time, at most.
+/// Maximum requests in flight.
 const PIPELINE_MAX: usize = 16;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Writer {
     number: usize,
@@ -18,7 +17,7 @@ pub(super) struct Writer {
     histories: [History; 5],
 }
 
-/// Where the numbers of one key stand.
+/// The write counts of one key.
 #[derive(Debug, Clone, Copy, Default)]
 struct History {
     acknowledged: u64,
@@ -45,7 +44,7 @@ const KINDS: [Kind; 5] = [
 
 const SCRIPT: &str = "redis.call('INCR', KEYS[2]) return redis.call('RPUSH', KEYS[1], ARGV[1])";
 
-/// What was there after a restart.
+/// The result of checking a writer's keys after a restart.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     /// Writes beyond those acknowledged.
@@ -64,7 +63,7 @@ impl Writer {
         format!("{kind:?}:{}", self.number)
     }
 
-    /// Writes until the node is gone. An answer that is no acknowledgement is an error.
+    /// Writes until the connection breaks. Fails on an unexpected reply.
     pub(super) fn write(
         &mut self,
         address: SocketAddr,
@@ -131,7 +130,7 @@ impl Writer {
         }
     }
 
-    /// Compares what is there with what was acknowledged and sent, and goes on from there.
+    /// Checks the stored counts against the acknowledged and sent ones, then resumes from the stored counts.
     pub(super) fn compare(&mut self, client: &mut Client) -> Result<Found, String> {
         let mut found = Found::default();
         for (index, kind) in KINDS.into_iter().enumerate() {

@@ -19,7 +19,7 @@ const GROWTH_MAX: f64 = 15.0;
 /// Keys that are loaded with one pipeline.
 const BATCH: usize = 5000;
 
-/// What to run.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Keys with values of 100 bytes.
@@ -162,7 +162,7 @@ fn number(group: &Cluster, node: usize, field: &str) -> u64 {
     text.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// Waits until every running node has the stream of one primary; returns that primary.
+/// Waits until every running node has caught up with one primary, and returns that primary.
 fn wait_until_synced(group: &Cluster, is_durable: bool) -> usize {
     let synced = wait_for(TIMEOUT, || {
         let running = group.running();

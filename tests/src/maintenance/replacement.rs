@@ -39,7 +39,7 @@ pub fn run(formation: Formation, rounds: usize, seed: u64, log: fn(&str)) {
     };
     nodes.announce("was not written whole");
     nodes.announce("the server at the primary's address is not the primary");
-    // A primary may shut down without a hand-over. Recovery and lost writes are checked below.
+    // A primary may shut down without a switchover. Recovery and lost writes are checked below.
     nodes.announce("The shard is left without a primary");
     let (mut rng, count) = (Rng::new(seed), nodes.count());
     let addresses = Arc::new(Mutex::new(

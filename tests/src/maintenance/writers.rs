@@ -166,8 +166,8 @@ fn write(writer: usize, shared: &Mutex<Shared>, options: &Options) -> Vec<u64> {
     acknowledged
 }
 
-/// Gives a node little time, so that one which is exiting does not hide the primary. A listener that is closing can drop a SYN,
-/// which the kernel would repeat only after a second.
+/// Connects if the node is a primary. The timeout is short because a closing listener can drop a SYN, which the kernel
+/// retransmits only after a second.
 fn connect_to_primary(address: SocketAddr) -> Option<Client> {
     let mut probe = TcpStream::connect_timeout(&address, PROBE_TIMEOUT).ok()?;
     probe.set_read_timeout(Some(PROBE_TIMEOUT)).ok()?;

@@ -1,4 +1,4 @@
-//! HAProxy as `primary.yaml` has it: one address behind which the primary is.
+//! HAProxy as configured in `primary.yaml`: a single address that routes to the primary.
 
 use std::process::{Child, Stdio};
 
@@ -7,20 +7,20 @@ use super::names::Names;
 use super::network::{Host, Network};
 use crate::process::{Directory, Tool, spawn};
 
-/// See the module.
+/// A running HAProxy, killed on drop.
 pub(super) struct Gate {
     process: Child,
-    /// Where clients find it.
+    /// A name table containing only the proxy's address.
     pub(super) names: Names,
     _host: Host,
     _dir: Directory,
 }
 
 impl Gate {
-    /// Starts it; none if HAProxy is missing, as [`Tool::if_installed`] says.
+    /// Starts HAProxy, or returns `None` if it is missing (see [`Tool::if_installed`]).
     ///
     /// # Errors
-    /// Why it does not start.
+    /// Fails if it does not start.
     pub(super) fn start(network: &Network) -> Result<Option<Gate>, String> {
         let (Some(_), Some(manifest)) = (Tool::if_installed("haproxy"), Manifest::read("primary"))
         else {
@@ -50,7 +50,7 @@ impl Gate {
 
 impl Drop for Gate {
     fn drop(&mut self) {
-        // It may have ended, which the writer behind it has told.
+        // If it has already exited, the writer that uses it has reported that.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -1,4 +1,4 @@
-//! Manifests of Kubernetes, and what `deploy/Containerfile` says of the image that they name.
+//! Parses the Kubernetes manifests and `deploy/Containerfile`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,26 +15,25 @@ const TO_JSON: &str =
 #[derive(Debug)]
 pub struct Manifest(Vec<Value>);
 
-/// How the image starts.
+/// The container image's startup configuration.
 #[derive(Debug)]
 pub(super) struct Image {
     /// The program, and its first arguments.
     pub(super) entrypoint: Vec<String>,
-    /// Where it starts.
     pub(super) workdir: String,
     pub(super) env: BTreeMap<String, String>,
 }
 
-/// Where the files of packages and containers are.
+/// Returns the path of the `deploy` directory.
 pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")
 }
 
 impl Manifest {
-    /// Reads `deploy/kubernetes/NAME.yaml`; none if no Python here reads YAML, as [`Tool::if_installed`] says.
+    /// Reads `deploy/kubernetes/NAME.yaml`. Returns `None` without Python's `yaml` module (see [`Tool::if_installed`]).
     ///
     /// # Panics
-    /// If the file is none.
+    /// If the file is missing or invalid.
     pub fn read(name: &str) -> Option<Manifest> {
         let python = Tool::python_with("yaml")?;
         let path = folder()
@@ -54,10 +53,10 @@ impl Manifest {
         self.0.iter().filter(is_it)
     }
 
-    /// The one object of a kind.
+    /// Returns the only object of a kind.
     ///
     /// # Panics
-    /// If there is none, or another one.
+    /// Unless there is exactly one.
     pub fn one(&self, kind: &str) -> &Value {
         let mut all = self.all(kind);
         let one = all.next().unwrap_or_else(|| panic!("there is no {kind}"));
@@ -67,10 +66,10 @@ impl Manifest {
 }
 
 impl Image {
-    /// What the last stage of `deploy/Containerfile` says.
+    /// Parses the last stage of `deploy/Containerfile`.
     ///
     /// # Panics
-    /// If it is not as containers of this project are: without a shell.
+    /// Unless it has one WORKDIR and one exec-form ENTRYPOINT.
     pub(super) fn read() -> Image {
         let path = folder().join("Containerfile");
         let text = std::fs::read_to_string(&path).expect("there is a Containerfile");
@@ -98,7 +97,7 @@ impl Image {
     }
 }
 
-/// The text at a place in an object.
+/// Returns the string at a JSON pointer.
 ///
 /// # Panics
 /// If there is none.
@@ -107,16 +106,16 @@ pub(super) fn text<'a>(object: &'a Value, place: &str) -> &'a str {
     found.unwrap_or_else(|| panic!("no text at {place} of {object}"))
 }
 
-/// The elements at a place in an object; none if it has no such place.
+/// Returns the array at a JSON pointer, or an empty slice.
 pub(super) fn list<'a>(object: &'a Value, place: &str) -> &'a [Value] {
     let found = object.pointer(place).and_then(Value::as_array);
     found.map(Vec::as_slice).unwrap_or_default()
 }
 
-/// Bytes, as `resourceFieldRef` gives them: `1536Mi`.
+/// Converts a quantity such as `1536Mi` to bytes, as `resourceFieldRef` does.
 ///
 /// # Panics
-/// If the unit is another one.
+/// On an unsupported unit.
 pub(super) fn bytes(quantity: &str) -> u64 {
     let units = [("Ki", 10), ("Mi", 20), ("Gi", 30)];
     let unit = units

@@ -1,12 +1,12 @@
-//! What Kubernetes would do with the manifests of `deploy/kubernetes`, without a Kubernetes: each pod is our node in a network
-//! namespace of its own, with the command, the variables, the names and the probes that the manifest gives it.
+//! Emulates Kubernetes for the manifests in `deploy/kubernetes`. Each pod is a node in a separate network namespace,
+//! with the manifest's command, environment, DNS names and probes.
 //!
 //! ```text
-//!   manifest.rs ──▶ set.rs      a StatefulSet: pods are started, stopped, asked whether they are ready
-//!                     ├── network.rs   an address for each life of a pod
-//!                     └── names.rs     the name server that leads there
-//!   gate.rs         HAProxy in front of the primary of a group
-//!   story.rs        each pod gets a new address, then all at once, while writer.rs writes
+//!   manifest.rs ──▶ stateful_set.rs   starts, stops and probes pods
+//!                     ├── network.rs  a new address for each pod instance
+//!                     └── dns.rs      resolves pod names
+//!   haproxy.rs      HAProxy in front of a group's primary
+//!   scenario.rs     replaces pods one by one, then all at once, while writer.rs writes
 //! ```
 
 mod gate;

@@ -1,4 +1,4 @@
-//! A name server that knows the pods: addresses of IPv4 by UDP, and nothing else.
+//! A minimal DNS server for pod names: A records over UDP only.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,23 +6,22 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Of the DNS: the head of a message, and some of its numbers.
 const HEAD: usize = 12;
 const ADDRESS: u16 = 1;
 const INTERNET: u16 = 1;
 const NO_SUCH_NAME: u8 = 3;
-/// How soon it is noticed that nobody needs the server any more.
+/// How often the server thread checks whether the table was dropped.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// Where each name leads. The server ends with the last of these.
+/// Maps names to addresses. The server stops when the last clone is dropped.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Names(Arc<Mutex<BTreeMap<String, Ipv4Addr>>>);
 
 impl Names {
-    /// Answers at `address`, in the network of the calling thread.
+    /// Serves DNS on `address` in the calling thread's network namespace.
     ///
     /// # Errors
-    /// It cannot listen there.
+    /// Fails if the port cannot be bound.
     pub(super) fn serve(address: Ipv4Addr) -> io::Result<Names> {
         let socket = UdpSocket::bind((address, 53))?;
         socket.set_read_timeout(Some(PATIENCE))?;
@@ -34,7 +33,7 @@ impl Names {
                 if let Ok((length, from)) = socket.recv_from(&mut message)
                     && let Some(answer) = Names(table).answer(&message[..length])
                 {
-                    // Whoever has not heard it asks again.
+                    // The resolver retries if the response is lost.
                     let _ = socket.send_to(&answer, from);
                 }
             }
@@ -54,12 +53,12 @@ impl Names {
         self.table().remove(name);
     }
 
-    /// All that are known now.
+    /// Returns all registered addresses.
     pub(super) fn addresses(&self) -> Vec<Ipv4Addr> {
         self.table().values().copied().collect()
     }
 
-    /// None for what is no question.
+    /// Builds the response to a query, or returns `None` if the query is malformed.
     fn answer(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (name, end) = name(message)?;
         let number = |at: usize| {
@@ -72,7 +71,7 @@ impl Names {
         let found = self.table().get(&name).copied();
         let address = found.filter(|_| (kind, class) == (ADDRESS, INTERNET));
         let error = if found.is_none() { NO_SUCH_NAME } else { 0 };
-        // An answer with authority, to one question.
+        // Header: authoritative response, one question.
         let mut answer = message[..2].to_vec();
         answer.extend([
             0x85,
@@ -88,7 +87,7 @@ impl Names {
         ]);
         answer.extend(&message[HEAD..end + 4]);
         if let Some(address) = address {
-            // The name stands in the question; it is good for no second.
+            // A pointer to the name in the question, with a TTL of 0.
             answer.extend([0xc0, HEAD as u8, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);
             answer.extend(address.octets());
         }
@@ -96,7 +95,7 @@ impl Names {
     }
 }
 
-/// The name that is asked for, and where it ends.
+/// Parses the queried name and returns it with its end offset.
 fn name(message: &[u8]) -> Option<(String, usize)> {
     let (mut labels, mut at) = (Vec::new(), HEAD);
     loop {

@@ -1,4 +1,4 @@
-//! Network namespaces: one in which the test and its name server are, and one for each life of a pod, all on one bridge.
+//! Network namespaces on one bridge: a hub for the test and its DNS server, and one for each pod instance.
 
 use std::fs;
 use std::io;
@@ -10,20 +10,20 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use crate::process::{Tool, said_if_missing};
 use crate::sys;
 
-/// How the namespaces are called: this, the process, the number of the network, that of the host.
+/// Namespaces are named `<PREFIX><pid>-<network>[-<host>]`.
 const PREFIX: &str = "almandine-";
 const NAMED: &str = "/run/netns";
-/// As pods of the namespace `default` look names up.
+/// The DNS search path of pods in the `default` namespace.
 const SEARCH: &str = "default.svc.cluster.local svc.cluster.local cluster.local";
 
-/// See the module. Its namespaces end with it.
+/// A bridge in a hub namespace, removed on drop.
 pub(super) struct Network {
     hub: Namespace,
     ip: Tool,
     hosts: AtomicU16,
 }
 
-/// A place in the network with an address that nobody had before; it ends with this.
+/// A namespace with a previously unused address, removed on drop.
 pub(super) struct Host {
     namespace: Namespace,
     pub(super) address: Ipv4Addr,
@@ -35,13 +35,13 @@ struct Namespace {
 }
 
 impl Network {
-    /// Where the name server is.
+    /// The address of the DNS server.
     pub(super) const CENTRE: Ipv4Addr = Ipv4Addr::new(10, 28, 0, 1);
 
-    /// None if this process may not have one: that takes root, and `ip`.
+    /// Creates a network, or returns `None` without root or the `ip` tool.
     ///
     /// # Panics
-    /// If it may not where `CI` is set.
+    /// If either is missing and `CI` is set.
     pub(super) fn if_permitted() -> Option<Network> {
         static COUNT: AtomicU16 = AtomicU16::new(0);
         let ip = Tool::if_installed("ip")?;
@@ -64,18 +64,18 @@ impl Network {
         said_if_missing(made.ok(), "the right to make network namespaces (root)")
     }
 
-    /// The calling thread, and those that it starts, are in the network from now on.
+    /// Moves the calling thread, and threads it starts later, into the hub namespace.
     ///
     /// # Errors
-    /// Why not.
+    /// Fails if the namespace cannot be entered.
     pub(super) fn enter(&self) -> io::Result<()> {
         sys::enter_network(&Path::new(NAMED).join(&self.hub.name))
     }
 
-    /// A new host.
+    /// Adds a host.
     ///
     /// # Errors
-    /// Why there is none.
+    /// Fails if its namespace cannot be set up.
     pub(super) fn add(&self) -> Result<Host, String> {
         let number = self.hosts.fetch_add(1, Ordering::Relaxed);
         let [high, low] = number.to_be_bytes();
@@ -98,7 +98,7 @@ impl Network {
 }
 
 impl Host {
-    /// Runs a program there, which knows no variables of ours.
+    /// Returns a command that runs `program` on this host, with only PATH in its environment.
     pub(super) fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("ip");
         command
@@ -118,12 +118,12 @@ impl Namespace {
         Ok(Namespace { name, ip })
     }
 
-    /// Has `ip` carry out these lines inside.
+    /// Runs a batch of `ip` commands in the namespace.
     fn configure(&self, lines: &str) -> Result<(), String> {
         run(&self.ip, &["-n", &self.name, "-batch", "-"], lines)
     }
 
-    /// Files that take the place of those in /etc.
+    /// Returns the directory whose files override those in /etc.
     fn files(&self) -> PathBuf {
         Path::new("/etc/netns").join(&self.name)
     }
@@ -136,14 +136,14 @@ impl Drop for Namespace {
 }
 
 fn remove(ip: &Tool, name: &str) {
-    // Whoever finds it left removes it: see below.
+    // On failure, `remove_stale` cleans up in a later run.
     if let Err(reason) = run(ip, &["netns", "del", name], "") {
         eprintln!("{reason}");
     }
     let _ = fs::remove_dir_all(Path::new("/etc/netns").join(name));
 }
 
-/// Those of processes that were killed before they could remove them.
+/// Removes namespaces left behind by killed processes.
 fn remove_stale(ip: &Tool) {
     let Ok(names) = fs::read_dir(NAMED) else {
         return;

@@ -15,9 +15,9 @@ use crate::process::probe_passes;
 use crate::process::{Directory, build, complaints, fail_for, spawn, wait_for};
 use crate::sys;
 
-/// Where pods are, as the names of a cluster have it.
+/// The DNS suffix of the `default` namespace.
 const NAMESPACE: &str = "default.svc.cluster.local";
-/// What a node may say while others come and go.
+/// Warnings that are normal while peers stop and restart.
 const ORDINARY: [&str; 11] = [
     "Connection with master lost",
     "Connection with replica lost",
@@ -31,10 +31,9 @@ const ORDINARY: [&str; 11] = [
     "No quorum of the voters is reachable",
     "The shard is left without a primary",
 ];
-/// How long a probe may take if it does not say so, as in Kubernetes.
+/// The Kubernetes default for `timeoutSeconds`.
 const PROBE: Duration = Duration::from_secs(1);
 
-/// See the module.
 pub(super) struct Set<'a> {
     network: &'a Network,
     names: Names,
@@ -46,10 +45,10 @@ pub(super) struct Set<'a> {
 
 struct Pod {
     name: String,
-    /// Its volume.
+    /// The pod's persistent volume.
     dir: Directory,
     life: Option<Life>,
-    /// Where it was before: the last words of a process need a network.
+    /// Kept so that a stopped process's final packets are still delivered.
     past: Option<Host>,
 }
 
@@ -59,7 +58,7 @@ struct Life {
 }
 
 impl<'a> Set<'a> {
-    /// The set of a manifest; nothing runs yet.
+    /// Creates the set from a manifest without starting any pod.
     pub(super) fn new(manifest: &Manifest, network: &'a Network, names: Names) -> Set<'a> {
         let set = manifest.one("StatefulSet");
         let count = set.pointer("/spec/replicas").and_then(Value::as_u64);
@@ -93,12 +92,12 @@ impl<'a> Set<'a> {
         &self.spec["containers"][0]
     }
 
-    /// What the secret of the manifest holds under this key.
+    /// Returns the test value for a key of the manifest's Secret.
     fn secret(key: &str) -> String {
         format!("{key}-of-a-test")
     }
 
-    /// What clients must say first.
+    /// Returns the client password.
     pub(super) fn password(&self) -> String {
         let env = self.env("", Ipv4Addr::UNSPECIFIED);
         env.get("ALMANDINE_REQUIREPASS")
@@ -133,10 +132,10 @@ impl<'a> Set<'a> {
         env
     }
 
-    /// Starts a pod at an address that it never had.
+    /// Starts a pod at a new address.
     ///
     /// # Errors
-    /// Why it does not start.
+    /// Fails if it does not start.
     pub(super) fn start(&mut self, number: usize) -> Result<(), String> {
         let host = self.network.add()?;
         let pod = &self.pods[number];
@@ -171,10 +170,10 @@ impl<'a> Set<'a> {
         Ok(())
     }
 
-    /// Ends a pod as Kubernetes does: it is asked to go, and has the time for it that the manifest gives.
+    /// Stops a pod as Kubernetes does, with SIGTERM and the manifest's grace period.
     ///
     /// # Errors
-    /// It did not end by itself, or not well.
+    /// Fails unless it exits successfully in time.
     pub(super) fn stop(&mut self, number: usize) -> Result<(), String> {
         let grace = self.spec["terminationGracePeriodSeconds"].as_u64();
         let grace = Duration::from_secs(grace.expect("a time to end"));
@@ -185,10 +184,10 @@ impl<'a> Set<'a> {
         }
     }
 
-    /// `kill -9`, for all of them at once.
+    /// Kills all pods at once with SIGKILL.
     ///
     /// # Errors
-    /// One of them did not run.
+    /// Fails if a pod is not running.
     pub(super) fn kill_all(&mut self) -> Result<(), String> {
         for pod in &self.pods {
             let life = pod
@@ -207,7 +206,7 @@ impl<'a> Set<'a> {
             .life
             .take()
             .ok_or(format!("{} does not run", pod.name))?;
-        // It may have ended, which the status tells.
+        // If it has already exited, the status shows that.
         let _ = sys::signal(life.process.id(), signal);
         let status = wait_for(grace, || life.process.try_wait().ok().flatten());
         self.names.remove(&format!("{}.{}", pod.name, self.domain));
@@ -219,7 +218,7 @@ impl<'a> Set<'a> {
         status.ok_or(format!("{} has not ended within {grace:?}", pod.name))
     }
 
-    /// Whether a probe of the manifest (`readinessProbe`) is content with a pod.
+    /// Returns whether a pod passes one of the manifest's probes, such as `readinessProbe`.
     pub(super) fn passes(&self, number: usize, probe: &str) -> bool {
         let (container, probe) = (self.container(), &self.container()[probe]);
         let port = text(probe, "/httpGet/port");
@@ -238,7 +237,7 @@ impl<'a> Set<'a> {
         address.is_some_and(|address| probe_passes(address, text(probe, "/httpGet/path"), timeout))
     }
 
-    /// What all pods have said, for whoever must find out why.
+    /// Returns the logs of all pods, for failure messages.
     pub(super) fn logs(&self) -> String {
         let log = |pod: &Pod| format!("--- {}:\n{}", pod.name, pod.log());
         self.pods.iter().map(log).collect()

@@ -1,4 +1,4 @@
-//! Pods come back with new addresses: one after the other as at a rolling update, then all at once, while clients write.
+//! Restarts pods at new addresses under write load: one by one as in a rolling update, then all at once.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,26 +14,26 @@ use crate::process::wait_until;
 
 /// How long pods may need to be ready on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Clients, each with a key in another part of the slots.
+/// Each writer uses a key in a different slot range.
 const WRITERS: usize = 3;
 
-/// What is played.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// The manifest: `group` or `cluster`.
     pub manifest: String,
-    /// How often every pod is replaced, and all of them at once.
+    /// Each round is a rolling update followed by a full outage.
     pub rounds: usize,
 }
 
-/// What came of it.
+/// Statistics of a successful run.
 #[derive(Debug, Default)]
 pub struct Report {
     /// From the start of the pods until all were ready and clients wrote.
     pub assembled: Duration,
-    /// The longest time without an answer while one pod after the other was replaced.
+    /// The longest time without an acknowledged write during a rolling update.
     pub longest_gap: Duration,
-    /// The same while all were.
+    /// The longest time without an acknowledged write after killing all pods.
     pub longest_gap_of_all: Duration,
     /// Writes that were acknowledged; none of them is lost.
     pub acknowledged: u64,
@@ -55,19 +55,19 @@ impl fmt::Display for Report {
     }
 }
 
-/// Plays it; none if this process may not, or a program is missing, which is said.
+/// Runs the scenario. Prints a notice and returns `None` if a privilege or program is missing.
 ///
 /// # Errors
-/// What went wrong, with the logs.
+/// Returns the failure together with the pod logs.
 ///
 /// # Panics
-/// If it may not where `CI` is set.
+/// If a prerequisite is missing and `CI` is set.
 pub fn play(plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> Result<Option<Report>, String> {
     let (Some(manifest), Some(network)) = (Manifest::read(&plan.manifest), Network::if_permitted())
     else {
         return Ok(None);
     };
-    // Only threads that this one starts are in the network.
+    // Enter the namespace on a separate thread, so that only it and its children are affected.
     std::thread::scope(|scope| {
         let story = scope.spawn(|| {
             network.enter().map_err(|error| error.to_string())?;
@@ -77,7 +77,7 @@ pub fn play(plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> Result<Option<Report>, 
                 "group" => Gate::start(&network)?,
                 _ => None,
             };
-            // Some clients know the pods, one knows the gate.
+            // Most writers connect to the pods directly, and one through HAProxy.
             let mut ways = vec![&names; WRITERS];
             ways.extend(gate.as_ref().map(|gate| &gate.names));
             let told = tell(&mut set, &ways, plan, say);
@@ -117,7 +117,7 @@ fn tell(
     Ok(report)
 }
 
-/// Writers end with this, whatever happens.
+/// Stops the writers on drop, even after a panic.
 struct Writing<'a>(&'a AtomicBool);
 
 impl Drop for Writing<'_> {
@@ -145,7 +145,7 @@ fn replace_all(
         report.assembled
     ));
     for _ in 0..plan.rounds {
-        // Kubernetes begins with the last.
+        // Kubernetes updates pods in reverse order.
         for number in all.clone().rev() {
             set.stop(number)?;
             set.start(number)?;
@@ -181,7 +181,7 @@ fn wait_until_ready(set: &Set<'_>, numbers: std::ops::Range<usize>) -> Result<()
     Ok(())
 }
 
-/// The longest time that any writer has waited since this was asked last; it ends only when all of them write.
+/// Waits until every writer makes progress, then returns the longest write gap since the previous call.
 fn longest_gap(progress: &[Progress]) -> Result<Duration, String> {
     let mut longest = 0;
     for writer in progress {

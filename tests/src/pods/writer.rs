@@ -1,4 +1,4 @@
-//! A client that appends numbers to a list, wherever its key is served now. It never sends a number again whose fate it does not know.
+//! A client that appends numbers to a list, following redirections. It never retries a write with an unknown outcome.
 
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,31 +10,28 @@ use super::names::Names;
 use crate::process::wait_until;
 use crate::resp::{Client, Value};
 
-/// Where clients are served.
 const PORT: u16 = 6379;
-/// Between two writes: nine nodes share the processors of a test.
+/// Delay between writes, because nine nodes share the host's CPUs.
 const PAUSE: Duration = Duration::from_millis(5);
-/// How long a connection may take.
 const CONNECTION: Duration = Duration::from_secs(1);
-/// Longer than a failover lets writes wait.
+/// Longer than a failover can delay a write.
 const REPLY: Duration = Duration::from_secs(10);
 
-/// What a writer tells while it writes.
+/// A writer's live counters.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     pub(super) acknowledged: AtomicU64,
-    /// The longest time between two answers since it was last set to 0, milliseconds.
+    /// The longest time between two acknowledgements since the last reset.
     pub(super) gap_ms: AtomicU64,
 }
 
-/// See the module.
 pub(super) struct Writer<'a> {
     names: &'a Names,
     password: &'a str,
     key: String,
     target: Option<SocketAddr>,
     client: Option<Client>,
-    /// Who has acknowledged each number, and when; of the others nobody knows.
+    /// For each number, the node that acknowledged it and when; `None` if the outcome is unknown.
     fates: Vec<Option<(SocketAddr, SystemTime)>>,
 }
 
@@ -60,14 +57,14 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes until it is over.
+    /// Writes until `stop` is set.
     pub(super) fn write(&mut self, is_over: &AtomicBool, progress: &Progress) {
         let mut last = Instant::now();
         while !is_over.load(Ordering::SeqCst) {
             let number = self.fates.len().to_string();
             let key = self.key.clone();
             match self.ask(&["RPUSH", &key, &number]) {
-                // It was not carried out.
+                // Not executed, so the number can be reused.
                 Some(Value::Error(reason)) if !reason.starts_with(b"UNCERTAIN ") => {}
                 Some(Value::Integer(_)) => {
                     self.fates
@@ -83,14 +80,14 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// How many numbers were acknowledged. All of them must be in the list, once, in their order.
+    /// Verifies the list and returns the number of acknowledged writes.
     ///
     /// # Errors
-    /// What is wrong.
+    /// Fails if a number is lost, duplicated or out of order.
     pub(super) fn check(&mut self) -> Result<u64, String> {
         let key = self.key.clone();
         let mut list = None;
-        // Only who leads answers for certain.
+        // Read from the primary, because a replica may be stale.
         wait_until(REPLY * 2, || {
             let role = self.ask(&["ROLE"]);
             let role = role.and_then(Value::elements);
@@ -133,7 +130,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// None = nobody knows what became of the request. Whoever has refused it is left for another one.
+    /// Sends a request and returns `None` if its outcome is unknown. Switches to another pod after an error.
     fn ask(&mut self, request: &[&str]) -> Option<Value> {
         let Some(mut client) = self.connected() else {
             self.go_on(None);
@@ -160,7 +157,7 @@ impl<'a> Writer<'a> {
             return Some(client);
         }
         let target = self.target?;
-        // The host may be gone, and nobody says so: a client that waits for long learns late who leads.
+        // A removed host drops packets silently, and a long timeout would delay finding the primary.
         TcpStream::connect_timeout(&target, CONNECTION).ok()?;
         let mut client = Client::connect(target).ok()?;
         client.timeout(REPLY);
@@ -168,7 +165,7 @@ impl<'a> Writer<'a> {
         (!answer.is_error()).then_some(client)
     }
 
-    /// The next request goes there, or to the next pod that has a name.
+    /// Sends later requests to `redirect`, or else to the next pod in DNS.
     fn go_on(&mut self, there: Option<SocketAddr>) {
         self.client = None;
         let known = self.names.addresses().into_iter();

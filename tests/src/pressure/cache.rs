@@ -1,4 +1,4 @@
-//! Values of every size that may be evicted, and a look at the memory that they take.
+//! Writes evictable values of all sizes and monitors memory use.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,22 +10,22 @@ use super::writer::Tally;
 use crate::process::resident_bytes;
 use crate::resp::{Client, Value, info_field};
 
-/// Keys of a connection.
+/// Size of the key range.
 const KEYS: usize = 200_000;
-/// Lengths of values: 2 to the power of these, bytes.
+/// The range of value sizes, as powers of two.
 const POWERS: (usize, usize) = (4, 21);
-/// A connection writes values of about one size for so many bytes, or so long, then of another: a cache of small values gets large
-/// ones.
+/// A connection switches to another value size after this many bytes or this much time, so that large values displace
+/// small ones.
 const PHASE: (usize, Duration) = (20 << 20, Duration::from_millis(500));
-/// Bytes that are sent together, at most, unless it is one value.
+/// Maximum bytes per pipeline, unless a single value is larger.
 const TOGETHER: usize = 64 << 10;
 
-/// How far memory was above its limit, as a part of it; less than 0 if it was below.
+/// Peak memory above `maxmemory`, as a fraction of it. Negative if memory stayed below.
 #[derive(Debug)]
 pub struct Watch {
-    /// What counts for the limit.
+    /// Based on the memory that counts towards eviction.
     pub most: f64,
-    /// What the system says.
+    /// Based on RSS.
     pub resident: f64,
 }
 
@@ -45,7 +45,7 @@ impl Watch {
     }
 }
 
-/// Writes until it is over.
+/// Writes until `stop` is set.
 pub(super) fn fill_cache(
     address: SocketAddr,
     mut dice: Rng,
@@ -87,7 +87,7 @@ pub(super) fn fill_cache(
     Ok(tally)
 }
 
-/// Looks at the memory until it is over.
+/// Samples memory use until `stop` is set.
 pub(super) fn watch(
     address: SocketAddr,
     pid: u32,

@@ -1,4 +1,4 @@
-//! A disk that fills: a small file system where one may be mounted, else a limit of size for the files of the node.
+//! Simulates a full disk with a small tmpfs or, if mounting is not permitted, a file size limit.
 
 use std::fmt;
 use std::fs;
@@ -7,12 +7,11 @@ use std::path::PathBuf;
 use crate::process::{Directory, Running};
 use crate::sys;
 
-/// Bytes of the file system.
+/// Size of the tmpfs in bytes.
 const SIZE: u64 = 1 << 30;
-/// What is left of it when it is full, bytes: the next writes still fit.
+/// Space left after filling, so that the next few writes still fit.
 const LEFT: u64 = 64 << 10;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) enum Disk {
     Mounted { dir: PathBuf },
@@ -37,7 +36,7 @@ impl Disk {
         }
     }
 
-    /// From now on there is no room.
+    /// Removes almost all free space.
     pub(super) fn fill(&self, node: &Running) {
         match self {
             Disk::Mounted { dir } => {
@@ -45,7 +44,7 @@ impl Disk {
                     let used = SIZE - sys::free_space(dir).expect("it is mounted");
                     sys::resize_memory(dir, used + LEFT).is_ok()
                 };
-                // The node may write more than that before it is.
+                // Retry, because the node may outgrow the new size before the resize.
                 while !is_full() {}
             }
             Disk::Limited { dir } => {
@@ -57,7 +56,7 @@ impl Disk {
         }
     }
 
-    /// There is room again. The node may have ended.
+    /// Restores the free space. The node may already have exited.
     pub(super) fn free(&self, node: &Running) {
         match self {
             Disk::Mounted { dir } => sys::resize_memory(dir, SIZE).expect("it can grow"),
@@ -69,7 +68,7 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         if let Disk::Mounted { dir } = self {
-            // Nobody can do anything about it.
+            // Best effort.
             let _ = sys::unmount(dir);
         }
     }

@@ -1,9 +1,11 @@
-//! Writes on a disk that fills and is freed, with a limit of memory that changes, and kills in between: everybody is answered in
-//! time, memory keeps its limit, and nothing acknowledged is missing afterwards.
+//! Writes while the disk repeatedly fills, `maxmemory` changes and the node is killed. Replies must arrive in time,
+//! memory must stay within its limit, and no acknowledged write may be lost.
 //!
 //! ```text
-//!   mod.rs       lives of a node: start, load, kill, compare       writer.rs   counts and lists that must not lose anything
-//!   disk.rs      how it fills                                      cache.rs    values of every size, which may be evicted
+//!   mod.rs      start, load, kill, compare
+//!   writer.rs   counters and lists that must not lose writes
+//!   disk.rs     fills and frees the disk
+//!   cache.rs    evictable values of all sizes
 //! ```
 
 mod cache;
@@ -22,46 +24,43 @@ use self::disk::Disk;
 use self::writer::{Tally, Writer};
 use crate::process::{Directory, Running, Server, Start, wait_until};
 
-/// Limits of memory, bytes.
+/// The range of `maxmemory` values, in bytes.
 const LIMITS: std::ops::Range<usize> = 30 << 20..90 << 20;
-/// What may be above the limit, as a part of it.
+/// Allowed overshoot, as a fraction of `maxmemory`.
 const TOLERATED: f64 = 0.05;
-/// How often the time is looked at.
 const STEP: Duration = Duration::from_millis(50);
 
-/// What is played.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// For how long.
+    /// Total duration.
     pub time: Duration,
-    /// How often the disk fills; it is freed half-way.
+    /// The period of the disk cycle. The disk is full for half of it.
     pub disk: Duration,
-    /// How often the limit of memory changes.
+    /// The interval between `maxmemory` changes.
     pub limit: Duration,
     /// How long memory may take to fall below a limit that was lowered.
     pub grace: Duration,
     /// How long a node lives until it is killed.
     pub life: Duration,
-    /// Decides the moments, the limits and the requests.
+    /// Seed for the limits and the requests.
     pub seed: u64,
-    /// Connections that write what must not be lost, and as many that fill the cache.
+    /// Number of verified writers. There are as many cache writers.
     pub writers: usize,
-    /// How long an answer may take.
+    /// The longest acceptable reply time.
     pub patience: Duration,
 }
 
-/// What was seen; all of it right.
+/// Statistics of a successful run.
 #[derive(Debug, Default)]
 pub struct Report {
     /// How often the disk was full.
     pub fillings: usize,
-    /// How often the limit of memory was changed.
+    /// Number of `maxmemory` changes.
     pub limits: usize,
     /// How often the node was killed.
     pub kills: usize,
-    /// Answers.
     pub tally: Tally,
-    /// Memory.
     pub watch: Watch,
 }
 
@@ -85,10 +84,10 @@ impl fmt::Display for Report {
     }
 }
 
-/// Plays `plan`.
+/// Runs `plan`.
 ///
 /// # Errors
-/// What was lost, who was not answered, or how far memory was above its limit.
+/// Fails on a lost write, a slow reply or excess memory use.
 pub fn play(plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Report, String> {
     let (mut rng, dir) = (Rng::new(plan.seed), Directory::new());
     let mut disk = Disk::new(&dir);
@@ -136,7 +135,7 @@ fn start(dir: &Directory, policy: &str) -> Result<Running, String> {
     node.map_err(|error| error.to_string())
 }
 
-/// The node is under load for so long, and then killed.
+/// Applies load for `time`, then kills the node.
 fn live(
     plan: &Plan,
     time: Duration,
@@ -179,7 +178,7 @@ fn live(
     }
 }
 
-/// Fills and frees the disk, and changes the limit, when it is time.
+/// Periodically fills and frees the disk and changes `maxmemory`.
 fn direct(
     plan: &Plan,
     time: Duration,
@@ -193,7 +192,7 @@ fn direct(
     let passed =
         |period: Duration| (began.elapsed().as_millis() / period.as_millis().max(1)) as usize;
     while began.elapsed() < time {
-        // Half of the time it is full.
+        // The disk is full for half of each period.
         if passed(plan.disk / 2) > fills {
             fills += 1;
             match fills % 2 {

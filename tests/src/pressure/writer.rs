@@ -1,4 +1,4 @@
-//! One connection that writes what must not be lost: it counts, and appends numbers to a list whose old ones go.
+//! A connection whose writes must not be lost. It increments a counter and appends numbers to a capped list.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -9,21 +9,20 @@ use almandine_storage::Rng;
 
 use crate::resp::{Client, ClientError, Value};
 
-/// Numbers that a list keeps.
+/// The length to which the list is trimmed.
 const KEPT: usize = 1000;
-/// Requests on their way at a time, at most.
+/// Maximum requests in flight.
 const PIPELINE_MAX: usize = 16;
 
-/// How requests were answered.
+/// Request counts by outcome.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// As they should be.
     pub acknowledged: u64,
-    /// They may be kept or lost.
+    /// Writes that may or may not have been kept.
     pub uncertain: u64,
-    /// They were not executed.
+    /// Writes that were not executed.
     pub refused: u64,
-    /// The longest time that an answer took.
+    /// The highest reply latency.
     pub longest: Duration,
 }
 
@@ -40,20 +39,19 @@ impl Tally {
     }
 }
 
-/// Whether the error says that nothing was executed.
+/// Returns whether the error guarantees that nothing was executed.
 pub(super) fn is_refusal(error: &[u8]) -> bool {
     error.starts_with(b"MISCONF") || error.starts_with(b"OOM")
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Writer {
     count: String,
     list: String,
-    /// What the count was when it was acknowledged last, and what it may be.
+    /// The counter's last acknowledged value. Its stored value lies between this and `upper_bound`.
     acknowledged: i64,
     most: i64,
-    /// The last numbers of the list that were acknowledged, and the last one that was sent.
+    /// The most recently acknowledged list elements.
     numbers: VecDeque<u64>,
     sent: u64,
 }
@@ -70,7 +68,7 @@ impl Writer {
         }
     }
 
-    /// Writes until it is over, or the node is gone.
+    /// Writes until `stop` is set or the connection breaks.
     pub(super) fn write(
         &mut self,
         address: SocketAddr,
@@ -151,7 +149,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Compares what is there with what was acknowledged and sent, and goes on from there.
+    /// Checks the stored values against the acknowledged and sent writes, then resumes from the stored values.
     pub(super) fn compare(&mut self, client: &mut Client) -> Result<(), String> {
         let mut ask = |args: &[&str]| client.call(args).map_err(|error| error.to_string());
         let count = ask(&["GET", &self.count])?.text().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Chromium without a window, driven by its DevTools protocol over a pipe.
+//! Headless Chromium, driven by the DevTools protocol over a pipe.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -13,31 +13,30 @@ use super::spawn::spawn;
 use super::tool::said_if_missing;
 use super::wait_until;
 
-/// How long an answer, or what a page is to come to, may take on a busy machine.
+/// Time allowed for a reply or a page condition.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Messages end so.
+/// Terminates each message.
 const END: u8 = 0;
-/// The protocol is spoken over the descriptors 3 and 4.
+/// The protocol uses file descriptors 3 and 4.
 const START: &str = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>/dev/null";
 
-/// See the module. It shows one page.
+/// A browser with a single page.
 pub struct Browser {
     child: Child,
     input: ChildStdin,
     messages: Receiver<Value>,
-    /// Of the page.
+    /// The page's DevTools session ID.
     session: String,
     count: u64,
-    /// What the page was blamed for.
     complaints: Vec<String>,
     _profile: Directory,
 }
 
 impl Browser {
-    /// One that shows nothing yet; see [`Tool::if_installed`](super::Tool::if_installed).
+    /// Starts a browser with a blank page; see [`Tool::if_installed`](super::Tool::if_installed).
     ///
     /// # Panics
-    /// If it is missing where `CI` is set, or does not start.
+    /// If it fails to start, or is missing and `CI` is set.
     pub fn if_installed() -> Option<Browser> {
         let program = said_if_missing(find_in_path("chromium"), "chromium")?;
         let profile = Directory::new();
@@ -45,7 +44,7 @@ impl Browser {
         command
             .args(["-c", START])
             .arg(program)
-            // Who runs tests may be root, for whom it has no sandbox; it sees only our own pages.
+            // Chromium's sandbox does not work as root, and it loads only our own pages.
             .args(["--headless", "--no-sandbox", "--disable-gpu"])
             .args(["--disable-dev-shm-usage", "--no-first-run"])
             .args(["--disable-background-networking", "--disable-extensions"])
@@ -75,16 +74,16 @@ impl Browser {
         Some(browser)
     }
 
-    /// Goes to a page.
+    /// Navigates to `url` and waits for it to load.
     #[track_caller]
     pub fn visit(&mut self, url: &str) {
         let gone = self.call("Page.navigate", json!({"url": url}));
         assert_eq!(gone["errorText"], Value::Null, "{url}");
-        // A page that is still read lacks what a condition may look at.
+        // Later conditions may refer to elements that exist only after loading.
         self.wait_until("location.protocol !== 'about:' && document.readyState === 'complete'");
     }
 
-    /// Makes the window so wide, in points.
+    /// Sets the viewport width in CSS pixels.
     #[track_caller]
     pub fn resize(&mut self, width: u32) {
         let size =
@@ -92,7 +91,7 @@ impl Browser {
         self.call("Emulation.setDeviceMetricsOverride", size);
     }
 
-    /// The value of an expression in the page.
+    /// Evaluates a JavaScript expression in the page.
     #[track_caller]
     pub fn value(&mut self, expression: &str) -> Value {
         let run = json!({"expression": expression, "returnByValue": true});
@@ -101,10 +100,10 @@ impl Browser {
         run["result"]["value"].take()
     }
 
-    /// Waits until a condition holds in the page.
+    /// Waits until a JavaScript condition holds.
     ///
     /// # Panics
-    /// If it does not come to that.
+    /// On timeout.
     #[track_caller]
     pub fn wait_until(&mut self, condition: &str) {
         let holds = wait_until(PATIENCE, || self.value(condition) == Value::Bool(true));
@@ -112,9 +111,9 @@ impl Browser {
         assert!(holds, "{condition}\n{text}");
     }
 
-    /// What stands in its console as an error since the last call.
+    /// Returns the console errors logged since the last call.
     pub fn complaints(&mut self) -> Vec<String> {
-        // What was said before this is answered has come.
+        // A round trip flushes earlier events.
         self.value("0");
         std::mem::take(&mut self.complaints)
     }
@@ -156,7 +155,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // One that has ended already is no harm.
+        // It may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

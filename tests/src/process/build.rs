@@ -1,9 +1,8 @@
-//! The node's binary.
+//! Builds the Almandine binary.
 //!
-//! Cargo offers `CARGO_BIN_EXE_almandine` to tests of the package `almandine` only, and `cargo test` of this crate alone
-//! does not build that package's binary at all. So the first test of a process that needs the binary asks cargo for it:
-//! cargo knows best whether it is stale, and answers in a fraction of a second when it is not. The profile and the
-//! target directory are those that this very program was built with.
+//! Cargo sets `CARGO_BIN_EXE_almandine` only for tests of the `almandine` package, and testing this crate does not
+//! build that binary. So the first test that needs it runs `cargo build`, which takes a fraction of a second if it is
+//! up to date. The build uses the profile and target directory of the running executable.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -12,10 +11,10 @@ use std::sync::OnceLock;
 /// Names a binary to be used instead of building one.
 const BINARY_VARIABLE: &str = "ALMANDINE_BIN";
 
-/// The path of the node's binary, built if it is missing or stale.
+/// Returns the path of the binary, building it if it is missing or stale.
 ///
 /// # Panics
-/// If it cannot be built: no test can say anything then.
+/// If the build fails.
 pub fn almandine() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os(BINARY_VARIABLE) {
@@ -55,7 +54,7 @@ fn build() -> PathBuf {
     profile_dir.join("almandine")
 }
 
-/// `target/<profile>`: this program is there or in `deps` below.
+/// Returns `target/<profile>`, which contains this executable directly or in `deps`.
 fn profile_dir() -> PathBuf {
     let program = std::env::current_exe().expect("the path of the running program is known");
     let dir = program.parent().expect("a program is in a directory");

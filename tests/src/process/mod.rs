@@ -1,15 +1,16 @@
-//! Real processes: our node and the servers that it is compared with.
+//! Child processes: Almandine, reference servers and third-party tools.
 //!
 //! ```text
-//!   build.rs    builds the node's binary, once
-//!   server.rs   what can be started, and a running one
-//!   peers.rs    the Redis and Valkey servers to compare with
-//!   node.rs     our node in a test: fails the test if its log says more than it should
-//!   proxy.rs    a connection between two servers that can be cut
-//!   tool.rs     programs that we did not write: redis-cli and its like
-//!   browser.rs  a browser that shows a page
-//!   trouble.rs  system calls that fail or take long
-//!   spawn.rs    processes that end with us
+//!   build.rs           builds the Almandine binary once
+//!   server.rs          starts and controls a server process
+//!   peers.rs           the Redis and Valkey servers to compare with
+//!   node.rs            a node that fails the test on unexpected log warnings
+//!   proxy.rs           a TCP proxy that can drop or stall connections
+//!   http.rs            HTTP probes
+//!   tool.rs            third-party programs such as redis-cli
+//!   browser.rs         a headless browser
+//!   syscall_faults.rs  makes system calls fail or stall
+//!   spawn.rs           ties children to the lifetime of this process
 //! ```
 
 mod browser;

@@ -1,11 +1,11 @@
-//! Our node in a test.
+//! An Almandine node whose log is checked at the end of the test.
 
 use std::ops::{Deref, DerefMut};
 
 use super::server::{Directory, Running, Server, Start};
 
-/// A node of our own that a test has started. When it is dropped its log is read: a line of level ERROR or WARN that the
-/// test did not announce, or a panic, fails the test.
+/// A node started by a test. On drop, the test fails if the log contains a panic or an ERROR or WARN line that was not
+/// allowed.
 pub struct TestNode {
     running: Running,
     announced: Vec<String>,
@@ -32,7 +32,7 @@ impl TestNode {
         }
     }
 
-    /// Starts a node in a directory that stays, with these command line arguments.
+    /// Starts a node in `dir`, which outlives it, with these arguments.
     ///
     /// # Panics
     /// If it does not start.
@@ -49,7 +49,7 @@ impl TestNode {
         self.announced.push(text.to_owned());
     }
 
-    /// Permits what a node says when its links to others break.
+    /// Permits warnings about lost replication links.
     pub fn announce_lost_links(&mut self) {
         for text in [
             "Connection with master lost",
@@ -59,7 +59,7 @@ impl TestNode {
         }
     }
 
-    /// Permits what a node says that was killed while it wrote.
+    /// Permits the warning about a torn AOF tail after a kill.
     pub fn announce_torn_end(&mut self) {
         self.announce("the end of the append-only file was not written whole");
     }
@@ -89,7 +89,7 @@ impl Drop for TestNode {
     }
 }
 
-/// The end of a test whose nodes have complained; if it fails already, only tells of it.
+/// Panics if there are warnings. Only prints them if the thread is already panicking.
 pub(crate) fn fail_for(complaints: &[String], whose: &str) {
     if complaints.is_empty() {
         return;
@@ -102,7 +102,7 @@ pub(crate) fn fail_for(complaints: &[String], whose: &str) {
     }
 }
 
-/// Lines of `log` that no healthy node writes, except those that contain an announced text.
+/// Returns the warnings, errors and panics in `log` that contain none of the allowed texts.
 pub(crate) fn complaints<A: AsRef<str>>(log: &str, announced: &[A]) -> Vec<String> {
     log.lines()
         .filter(|line| is_complaint(line))
@@ -113,7 +113,7 @@ pub(crate) fn complaints<A: AsRef<str>>(log: &str, announced: &[A]) -> Vec<Strin
 
 fn is_complaint(line: &str) -> bool {
     let line = &without_colours(line);
-    // The level is a word of its own near the line's beginning, after a time or a date.
+    // The level is one of the first words, after the timestamp.
     let level = line.split_whitespace().take(6).any(|word| {
         let word = word.trim_matches(|c: char| !c.is_ascii_alphabetic());
         word == "ERROR" || word == "WARN"

@@ -1,4 +1,4 @@
-//! A connection between two servers that can be cut, or falls silent.
+//! A TCP proxy that can drop or stall connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -10,10 +10,11 @@ use std::thread;
 
 use crate::sys;
 
-/// What a connection holds while it is held, bytes. The system might take tens of megabytes, and who sends would not notice.
+/// Bytes buffered per connection while it is held. The kernel could otherwise buffer tens of megabytes, hiding the
+/// stall from the sender.
 const RECEIVE_BUFFER: i32 = 256 << 10;
 
-/// Listens, and connects whoever comes to another address. Ends when it is dropped.
+/// Forwards incoming connections to a target address. Stops on drop.
 pub struct Proxy {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -21,7 +22,7 @@ pub struct Proxy {
 
 struct Shared {
     target: SocketAddr,
-    /// By number of the connection.
+    /// Open connections by ID.
     open: Mutex<BTreeMap<usize, Joined>>,
     connections: AtomicUsize,
     is_closed: AtomicBool,
@@ -38,34 +39,34 @@ struct Joined {
     far: TcpStream,
 }
 
-/// Whether anything is carried.
+/// The active and scheduled faults.
 #[derive(Default)]
 struct Held {
     is_held: bool,
-    /// How much is, before nothing more.
+    /// Bytes left before traffic is held.
     after: Option<usize>,
-    /// How much is, before all connections break and none is let through.
+    /// Bytes left before the proxy closes.
     until_cut: Option<usize>,
-    /// For whom nothing is.
+    /// Sources whose traffic is held.
     sources: BTreeSet<IpAddr>,
-    /// Who is not let through.
+    /// Sources whose connections are refused.
     refused: BTreeSet<IpAddr>,
 }
 
-/// What a connection that is no more looks like to its ends.
+/// How a broken link appears to its endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Break {
-    /// It is closed, and no other can be made.
+    /// Connections are closed and new ones refused.
     Closed,
-    /// It is open and nothing comes, until everything comes at once.
+    /// Connections stay open, but data is delayed until the link heals.
     Silent,
 }
 
 impl Proxy {
-    /// Connects to `target` whoever connects to it.
+    /// Starts a proxy to `target` on a free port.
     ///
     /// # Panics
-    /// If there is no port to listen on: the test cannot go on.
+    /// If no port is available.
     pub fn to(target: SocketAddr) -> Proxy {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("a bound address");
@@ -83,22 +84,22 @@ impl Proxy {
         Proxy { address, shared }
     }
 
-    /// Where it listens.
+    /// Returns the listening address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// How many connections were made through it.
+    /// Returns the total number of connections forwarded.
     pub fn connections(&self) -> usize {
         self.shared.connections.load(Ordering::Acquire)
     }
 
-    /// Breaks all connections.
+    /// Closes all current connections.
     pub fn cut(&self) {
         self.shared.cut(|_| true);
     }
 
-    /// Breaks the connections from `sources`, those that exist and those to come, until [`Proxy::mend`].
+    /// Breaks current and future connections from `sources` until [`Proxy::heal`].
     pub fn break_from(&self, sources: &[IpAddr], how: Break) {
         let mut held = self.shared.held();
         match how {
@@ -126,32 +127,32 @@ impl Proxy {
         self.cut();
     }
 
-    /// As [`Proxy::close`], once exactly so many bytes more have been carried.
+    /// Like [`Proxy::close`], after forwarding exactly `bytes` more bytes.
     pub fn close_after(&self, bytes: usize) {
         self.shared.held().until_cut = Some(bytes);
     }
 
-    /// Whether it lets nobody through.
+    /// Returns whether new connections are refused.
     pub fn is_closed(&self) -> bool {
         self.shared.is_closed.load(Ordering::Acquire)
     }
 
-    /// Carries nothing until [`Proxy::release`]; neither side can tell.
+    /// Stops forwarding until [`Proxy::release`], keeping connections open.
     pub fn hold(&self) {
         self.shared.held().is_held = true;
     }
 
-    /// As [`Proxy::hold`], once so many bytes more have been carried.
+    /// Like [`Proxy::hold`], after `bytes` more bytes.
     pub fn hold_after(&self, bytes: usize) {
         self.shared.held().after = Some(bytes);
     }
 
-    /// Whether it holds.
+    /// Returns whether forwarding is paused.
     pub fn is_holding(&self) -> bool {
         self.shared.held().is_held
     }
 
-    /// Carries on.
+    /// Resumes forwarding.
     pub fn release(&self) {
         *self.shared.held() = Held::default();
         self.shared.is_released.notify_all();
@@ -178,7 +179,7 @@ impl Shared {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Breaks the connections from such sources.
+    /// Closes the connections whose source matches `predicate`.
     fn cut(&self, is_cut: impl Fn(IpAddr) -> bool) {
         let open = self.open();
         for joined in open.values().filter(|joined| is_cut(joined.source)) {
@@ -190,19 +191,19 @@ impl Shared {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Before so many bytes are carried, which come from or go to `source`.
+    /// Counts `bytes` towards a scheduled hold, and blocks while traffic for `source` is held.
     fn wait_while_held(&self, bytes: usize, source: IpAddr) {
         let mut held = self.held();
         if let Some(left) = &mut held.after {
             *left = left.saturating_sub(bytes);
             held.is_held |= held.after == Some(0);
         }
-        // Whoever held it may be gone; the guard means nothing then.
+        // Ignore poisoning: the guard is dropped at once.
         let is_held = |held: &mut Held| held.is_held || held.sources.contains(&source);
         drop(self.is_released.wait_while(held, is_held));
     }
 
-    /// How many of so many bytes are carried; if not all, nothing is after them.
+    /// Returns how many of `bytes` may be forwarded. Closes the proxy if that is fewer than all.
     fn allowance(&self, bytes: usize) -> usize {
         let mut held = self.held();
         let Some(left) = &mut held.until_cut else {
@@ -229,7 +230,7 @@ impl Shared {
             if self.refuses(source) {
                 continue;
             }
-            // A target that is gone is what many tests are about.
+            // Many tests deliberately stop the target.
             let _ = self.join(near, source);
         }
     }
@@ -256,7 +257,7 @@ impl Shared {
         let (there, back) = (joined()?, joined()?.turned());
         self.open().insert(number, joined()?);
         if self.refuses(source) {
-            // Whoever has said so since it was accepted may have looked for it before it was there to be cut.
+            // A disconnect between the accept and the insert above would have missed this connection.
             there.end();
         }
         for way in [there, back] {
@@ -266,7 +267,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Carries from the near side to the far one.
+    /// Copies bytes from the near side to the far side.
     fn carry(&self, mut way: Joined) {
         let mut bytes = vec![0; 64 << 10];
         while let Ok(count) = way.near.read(&mut bytes)
@@ -278,7 +279,7 @@ impl Shared {
                 break;
             }
         }
-        // However it ends, it ends for both sides.
+        // Close both sides, whichever one failed.
         way.end();
         self.open().remove(&way.number);
     }

@@ -1,4 +1,4 @@
-//! What can be started, and a running one.
+//! Starts and controls server processes.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -17,16 +17,16 @@ use super::{build, wait_for, wait_until};
 use crate::resp::{Client, Protocol, Value, info_field};
 use crate::sys;
 
-/// How long a server may take until it answers PING.
+/// Time allowed until a new server replies to PING.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long a server may take to end after SIGTERM.
+/// Time allowed for a server to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Another process may take the free port that we found before the server binds it.
 const START_ATTEMPTS: u32 = 5;
 
 /// `yes` or `no`: whether every node that tests start serves its clients by io_uring.
 const TRANSPORT_VARIABLE: &str = "ALMANDINE_IO_URING";
-/// The parameter by which the connections of tests are carried by all threads alike.
+/// Set to 0 to distribute connections evenly over all threads.
 const PLACEMENT_VARIABLE: &str = "ALMANDINE_THREAD_BUSY_LIMIT";
 
 /// A server program.
@@ -36,12 +36,12 @@ pub enum Server {
     Almandine,
     /// Another build of our node.
     AlmandineAt(PathBuf),
-    /// Redis or one of its kin; a name is looked up in PATH.
+    /// Redis or a compatible server. A bare name is looked up in PATH.
     Peer(PathBuf),
 }
 
 impl Server {
-    /// The server that the program at `path` is: our node by its name, everything else a peer.
+    /// Classifies the binary at `path` as Almandine or a peer by its file name.
     pub fn at(path: impl Into<PathBuf>) -> Server {
         let path = path.into();
         match path.file_name().and_then(OsStr::to_str) {
@@ -62,7 +62,7 @@ impl Server {
     }
 }
 
-/// How to start a server.
+/// Options for starting a server.
 #[derive(Debug, Clone)]
 pub struct Start {
     server: Server,
@@ -76,20 +76,20 @@ pub struct Start {
     config_file: Option<PathBuf>,
 }
 
-/// A directory in which one server after the other may be started; removed when this is dropped.
+/// A temporary directory that can outlive a server. Removed on drop.
 #[derive(Debug)]
 pub struct Directory(PathBuf);
 
 impl Directory {
-    /// An empty one.
+    /// Creates an empty directory.
     ///
     /// # Panics
-    /// If there can be none.
+    /// If it cannot be created.
     pub fn new() -> Directory {
         Directory(fresh_dir().unwrap_or_else(|error| panic!("no directory: {error}")))
     }
 
-    /// Where a file of it is.
+    /// Returns the path of `name` in this directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
@@ -103,13 +103,13 @@ impl Default for Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        // What remains is in the target directory, where `cargo clean` finds it.
+        // Best effort: `cargo clean` removes any leftovers.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
 impl Start {
-    /// Starts `server` with nothing but a port and a directory of its own.
+    /// Returns default options: a free port and a temporary directory.
     pub fn new(server: Server) -> Start {
         Start {
             server,
@@ -124,26 +124,26 @@ impl Start {
         }
     }
 
-    /// Starts another server in the same way.
+    /// Replaces the server binary.
     pub fn with(mut self, server: Server) -> Start {
         self.server = server;
         self
     }
 
-    /// Lets the server listen at this port and no other.
+    /// Uses a fixed port.
     pub fn port(mut self, port: u16) -> Start {
         self.port = Some(port);
         self
     }
 
-    /// Lets our node place connections as it does for users: with the keys while their thread has time. In tests half of
-    /// them are elsewhere, so that both ways to the keys are taken.
+    /// Uses the production connection placement: on the shard's thread while it has capacity. By default, tests put
+    /// half of the connections on another thread to cover both request paths.
     pub fn keeps_together(mut self) -> Start {
         self.keeps_together = true;
         self
     }
 
-    /// Gives the server a file of parameters, which it may write anew; what it is started with comes first all the same.
+    /// Passes a config file, which the server may rewrite. Command-line arguments take precedence.
     pub fn config_file(mut self, path: PathBuf) -> Start {
         self.config_file = Some(path);
         self
@@ -155,19 +155,19 @@ impl Start {
         self
     }
 
-    /// Starts the server in this directory, which stays when it has ended.
+    /// Uses `dir`, which is kept after the server exits.
     pub fn dir(mut self, dir: &Directory) -> Start {
         self.dir = Some(dir.0.clone());
         self
     }
 
-    /// Lets all threads of the server run on `cpu` only.
+    /// Pins all threads of the server to `cpu`.
     pub fn cpu(mut self, cpu: Option<usize>) -> Start {
         self.cpu = cpu;
         self
     }
 
-    /// Lets no file of the server grow beyond so many bytes; see [`sys::limit_files`].
+    /// Limits the size of the server's files; see [`sys::limit_files`].
     pub fn file_limit(mut self, bytes: u64) -> Start {
         self.file_limit = Some(bytes);
         self
@@ -179,7 +179,7 @@ impl Start {
         self
     }
 
-    /// Starts the server and waits until it answers.
+    /// Starts the server and waits until it replies to PING.
     pub fn run(self) -> Result<Running, StartError> {
         for attempt in 1.. {
             match self.attempt() {
@@ -217,8 +217,8 @@ impl Start {
             .stdin(Stdio::null())
             .stderr(log.try_clone()?)
             .stdout(log);
-        // The node reads its parameters from such variables too: tests must not depend on whose shell they run in. Which
-        // way to the clients all tests shall take may be chosen so.
+        // The node also reads parameters from the environment, which tests must not depend on. Only the transport may
+        // be selected this way.
         for (name, _) in std::env::vars_os() {
             let name_text = name.to_string_lossy();
             if name_text.starts_with("ALMANDINE_") && name_text != TRANSPORT_VARIABLE {
@@ -260,25 +260,20 @@ impl Start {
 /// Why a server could not be started.
 #[derive(Debug)]
 pub enum StartError {
-    /// Files or ports failed.
+    /// Setting up the directory or the port failed.
     Io(io::Error),
     /// The program cannot be run.
     Program {
-        /// Its path.
         program: PathBuf,
-        /// Why.
         error: io::Error,
     },
-    /// It ended before it answered.
+    /// The process exited during startup.
     Ended {
-        /// How it ended.
         status: ExitStatus,
-        /// All that it said.
         log: String,
     },
-    /// It runs but does not answer.
+    /// The process is running but does not reply.
     Silent {
-        /// All that it said.
         log: String,
     },
 }
@@ -304,7 +299,7 @@ impl From<io::Error> for StartError {
     }
 }
 
-/// Which server answers, in the words of conversation headers.
+/// A server's family and version, as named in transcript headers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// `redis`, `valkey` or `almandine`.
@@ -331,45 +326,43 @@ pub struct Running {
 }
 
 impl Running {
-    /// Where it listens.
+    /// Returns the client address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Its directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Everything that it wrote to stdout and stderr.
+    /// Returns the server's stdout and stderr.
     pub fn log(&self) -> String {
         let log = fs::read(&self.log_path).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
     }
 
-    /// A new RESP2 connection.
+    /// Opens a RESP2 connection.
     ///
     /// # Panics
-    /// If the server accepts none: the test cannot go on.
+    /// If the connection fails.
     pub fn client(&self) -> Client {
         self.client_with(Protocol::Resp2)
     }
 
-    /// A new connection that speaks `protocol`.
+    /// Opens a connection that uses `protocol`.
     ///
     /// # Panics
-    /// If the server accepts none: the test cannot go on.
+    /// If the connection fails.
     pub fn client_with(&self, protocol: Protocol) -> Client {
         Client::connect_with(self.address, protocol)
             .unwrap_or_else(|error| panic!("no connection to {:?}: {error}", self.server))
     }
 
-    /// Memory that the process holds, in bytes.
+    /// Returns the process's RSS in bytes.
     pub fn resident_bytes(&self) -> u64 {
         resident_bytes(self.pid()).expect("a running process has VmRSS")
     }
@@ -380,7 +373,7 @@ impl Running {
         files.expect("a running process has files").count()
     }
 
-    /// How often the threads of the process have gone to sleep.
+    /// Returns the voluntary context switches of all threads.
     pub fn sleeps(&self) -> u64 {
         let threads = fs::read_dir(format!("/proc/{}/task", self.pid()));
         let sleeps = |thread: fs::DirEntry| {
@@ -393,12 +386,12 @@ impl Running {
         threads.flatten().filter_map(sleeps).sum()
     }
 
-    /// Which server this is.
+    /// Returns the server's family and version.
     pub fn identity(&self) -> Identity {
         self.identity_told_to(&mut self.client())
     }
 
-    /// [`Running::identity`] of a server that does not talk to every client.
+    /// Like [`ServerProcess::identity`], over an existing connection such as an authenticated one.
     pub fn identity_told_to(&self, client: &mut Client) -> Identity {
         if self.server.is_ours() {
             let version = (0, 0);
@@ -420,24 +413,24 @@ impl Running {
         }
     }
 
-    /// Whether the process has ended.
+    /// Returns the exit status, or `None` if the process is still running.
     pub fn has_ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// Waits for the process to end.
+    /// Waits for the process to exit. Returns `None` on timeout.
     pub fn wait_for_end(&mut self) -> Option<ExitStatus> {
         wait_for(STOP_TIMEOUT, || self.has_ended())
     }
 
-    /// Kills the process as `kill -9` does and waits for its end.
+    /// Kills the process with SIGKILL and reaps it.
     pub fn kill(&mut self) {
-        // It may have ended already, which is as good.
+        // It may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Stops the process until [`Running::thaw`]. None of its threads runs any more when this returns.
+    /// Suspends the process until [`ServerProcess::thaw`], and waits until all its threads have stopped.
     ///
     /// # Panics
     /// If it does not stop.
@@ -446,7 +439,7 @@ impl Running {
         let tasks = format!("/proc/{}/task", self.pid());
         let stands_still = || {
             let mut tasks = fs::read_dir(&tasks).expect("a running process has threads");
-            // The state follows the name, which is in brackets; a thread that is gone stands still too.
+            // The state follows the parenthesized name. A thread that has exited counts as stopped.
             tasks.all(|task| {
                 let stat = task.and_then(|task| fs::read_to_string(task.path().join("stat")));
                 stat.map_or(true, |stat| stat.contains(") T "))
@@ -455,15 +448,15 @@ impl Running {
         assert!(wait_until(STOP_TIMEOUT, stands_still), "it does not stop");
     }
 
-    /// Lets a frozen process go on.
+    /// Resumes a frozen process.
     pub fn thaw(&self) {
         sys::signal(self.pid(), libc::SIGCONT).expect("it runs");
     }
 
-    /// Kills the process and starts it again in its directory, at its address, with its arguments and `more`.
+    /// Kills and restarts the process with the same directory, address and arguments, plus `extra_args`.
     ///
     /// # Panics
-    /// If it does not start again.
+    /// If it does not start.
     pub fn restart(&mut self, more: &[&str]) {
         self.kill();
         let start = self.start.clone().args(more);
@@ -492,7 +485,7 @@ impl Running {
         client.timeout(Duration::from_secs(1));
         match client.call(&["PING"]) {
             Ok(Value::Simple(_)) => true,
-            // A password is asked for before anything else: only the log tells whether it is still loading.
+            // NOAUTH takes precedence over LOADING, so only the log shows whether loading has finished.
             Ok(Value::Error(text)) if text.starts_with(b"NOAUTH") => {
                 self.log().contains("Ready to accept connections")
             }
@@ -504,15 +497,14 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.kill();
-        // What remains is in the target directory, where `cargo clean` finds it. A server that was started again has left its
-        // directory to its successor.
+        // Best effort: `cargo clean` removes any leftovers. `dir` is empty if `restart` moved it to the new process.
         if !self.keeps_dir && !self.dir.as_os_str().is_empty() {
             let _ = fs::remove_dir_all(&self.dir);
         }
     }
 }
 
-/// Memory that a process holds, in bytes; none if it has ended.
+/// Returns a process's RSS in bytes, or `None` if it has exited.
 pub fn resident_bytes(pid: u32) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status

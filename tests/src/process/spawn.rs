@@ -1,7 +1,7 @@
-//! Processes that end with us, also when we are killed.
+//! Spawns children that die with this process, even if it is killed.
 //!
-//! Linux kills a child when the *thread* that started it ends, and the threads of tests end early. So one thread that
-//! lives as long as the process starts all children.
+//! Linux sends the parent-death signal when the spawning *thread* exits, and test threads are short-lived. All children
+//! are therefore spawned by one long-lived thread.
 
 use std::io;
 use std::process::{Child, Command};
@@ -40,7 +40,7 @@ fn start_spawner() -> Sender<Order> {
     std::thread::spawn(move || {
         for mut order in inbox {
             sys::tie_child(&mut order.command, order.cpu);
-            // Nobody waits for the answer any more: then nobody needs the child either.
+            // The caller is gone, so kill the child.
             if let Err(unwanted) = order.answer.send(order.command.spawn())
                 && let Ok(mut child) = unwanted.0
             {

@@ -1,4 +1,4 @@
-//! Programs that we did not write, used against a server.
+//! Runs third-party programs.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -22,14 +22,14 @@ pub struct Tool {
     args: Vec<OsString>,
 }
 
-/// What a program did.
+/// A program's exit status and output.
 #[derive(Debug)]
 pub struct Run {
-    /// How it ended; none if it was stopped, as [`Tool::run_for`] does.
+    /// `None` if the program was killed at its time limit, as by [`Tool::run_for`].
     pub status: Option<ExitStatus>,
-    /// What it wrote to standard output.
+    /// Standard output.
     pub out: String,
-    /// What it wrote to standard error.
+    /// Standard error.
     pub err: String,
 }
 
@@ -66,10 +66,11 @@ impl Tool {
         program.map(|program| Tool { program, args })
     }
 
-    /// An example of this package; see [`Tool::if_installed`]. `cargo test` builds them, unless it is told which test to build.
+    /// Returns an example binary of this package; see [`Tool::if_installed`]. `cargo test` builds examples unless a
+    /// test target is selected.
     ///
     /// # Panics
-    /// If it is missing where `CI` is set.
+    /// If it is missing and `CI` is set.
     pub fn example(name: &str) -> Option<Tool> {
         let program = build::example(name);
         let args = Vec::new();
@@ -77,21 +78,21 @@ impl Tool {
         said_if_missing(found, &format!("the example {name}"))
     }
 
-    /// The program called `name` in PATH. Without it the caller's check is left out and this says so, except where the variable
-    /// `CI` promises that everything is installed.
+    /// Finds `name` in PATH. If it is missing, prints a notice and returns `None` so that the caller can skip its
+    /// check.
     ///
     /// # Panics
-    /// If it is missing where `CI` is set.
+    /// If it is missing and `CI` is set.
     pub fn if_installed(name: &str) -> Option<Tool> {
         said_if_missing(Tool::find(name), name)
     }
 
-    /// An interpreter of Python that has these modules; see [`Tool::if_installed`].
+    /// Finds a Python interpreter that can import `modules`; see [`Tool::if_installed`].
     ///
     /// # Panics
-    /// If there is none where `CI` is set.
+    /// If there is none and `CI` is set.
     pub fn python_with(modules: &str) -> Option<Tool> {
-        // The one of the system has the system's packages, whatever PATH prefers.
+        // Also try the system interpreter, which has the distribution's packages.
         let system = Tool {
             program: "/usr/bin/python3".into(),
             args: Vec::new(),
@@ -113,16 +114,16 @@ impl Tool {
         said_if_missing(found, &format!("Node.js with {package}"))
     }
 
-    /// strace, where it may trace; see [`Tool::if_installed`].
+    /// Returns strace if it is permitted to trace; see [`Tool::if_installed`].
     ///
     /// # Panics
-    /// If it is missing or may not where `CI` is set.
+    /// If it is unusable and `CI` is set.
     pub fn strace_if_usable() -> Option<Tool> {
         let usable = Tool::find("strace").filter(|it| it.can(&["-o", "/dev/null", "true"]));
         said_if_missing(usable, "a strace that may trace")
     }
 
-    /// Whether it ends well with these arguments.
+    /// Returns whether the program exits successfully with `args`.
     fn can(&self, args: &[&str]) -> bool {
         let trial = self.clone().args(args.iter().copied()).run(b"");
         trial.status.is_some_and(|status| status.success())
@@ -134,7 +135,7 @@ impl Tool {
         self
     }
 
-    /// Starts it; nobody reads what it says.
+    /// Starts the program and discards its output.
     ///
     /// # Panics
     /// If it does not start.
@@ -148,7 +149,7 @@ impl Tool {
         spawn(command, None).unwrap_or_else(|error| panic!("{self:?} does not start: {error}"))
     }
 
-    /// Starts it; `hear` gets every line that it says, until the result is dropped, which ends it.
+    /// Starts the program and passes each line of its stdout to `on_line`. Dropping the result kills it.
     ///
     /// # Panics
     /// If it does not start.
@@ -163,7 +164,7 @@ impl Tool {
         let lines = child.stdout.take().map(BufReader::new);
         std::thread::spawn(move || {
             for line in lines.into_iter().flat_map(BufRead::lines) {
-                // What was said before an error is what there is.
+                // Treat a read error as the end of the output.
                 let Ok(line) = line else { return };
                 hear(&line);
             }
@@ -171,17 +172,17 @@ impl Tool {
         Heard(child)
     }
 
-    /// Runs it with this standard input until it ends.
+    /// Runs the program to completion with `input` on stdin.
     ///
     /// # Panics
-    /// If it does not start or does not end.
+    /// If it does not start or times out.
     pub fn run(&self, input: &[u8]) -> Run {
         let run = self.run_at_most(input, PATIENCE);
         assert!(run.status.is_some(), "{self:?} does not end: {run:?}");
         run
     }
 
-    /// Runs it for a while: a program that goes on for ever is stopped.
+    /// Runs the program for at most `time`, then kills it.
     ///
     /// # Panics
     /// If it does not start.
@@ -193,7 +194,7 @@ impl Tool {
         let mut command = Command::new(&self.program);
         command
             .args(&self.args)
-            // A file of the user's must not change what redis-cli does.
+            // Ignore the user's redis-cli configuration.
             .env("REDISCLI_RCFILE", "/dev/null")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -222,10 +223,10 @@ impl Tool {
 }
 
 impl Run {
-    /// Standard output of a run that ended well and complained about nothing.
+    /// Returns stdout.
     ///
     /// # Panics
-    /// If it did not end well.
+    /// If the program failed or wrote to stderr.
     #[track_caller]
     pub fn success(self) -> String {
         let ended_well = self.status.is_some_and(|status| status.success());
@@ -250,13 +251,13 @@ pub fn said_if_missing<T>(found: Option<T>, what: &str) -> Option<T> {
 fn read(stream: Option<impl Read + Send + 'static>) -> JoinHandle<Vec<u8>> {
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
-        // What was read before an error is what there is.
+        // Treat a read error as the end of the output.
         let _ = stream.map(|mut stream| stream.read_to_end(&mut bytes));
         bytes
     })
 }
 
-/// The status of a child that ends in time; any other is killed.
+/// Waits for `child` to exit, and kills it after `time`.
 fn wait(child: &mut Child, time: Duration) -> Option<ExitStatus> {
     let ended = || child.try_wait().expect("a child can be waited for");
     let status = wait_for(time, ended);

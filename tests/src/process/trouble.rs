@@ -1,4 +1,4 @@
-//! System calls of a running server that fail or take long, as strace makes them.
+//! Uses strace to make a running server's system calls fail or stall.
 
 use std::fs;
 use std::process::Child;
@@ -11,14 +11,14 @@ use crate::sys;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Lasts until it is dropped, or the server ends.
+/// Injects faults until it is dropped or the server exits.
 pub struct Trouble(Child);
 
 impl Trouble {
-    /// `args` say which calls fail and how. None where nobody may trace.
+    /// Attaches strace with `args`, which select the faults. Returns `None` if tracing is not permitted.
     ///
     /// # Panics
-    /// If the server is not traced in time.
+    /// If strace does not attach in time.
     pub fn begin(server: &Running, args: &[&str]) -> Option<Trouble> {
         let pid = server.pid().to_string();
         let tool = Tool::strace_if_usable()?.args(args.iter().copied());
@@ -40,7 +40,7 @@ impl Trouble {
 
 impl Drop for Trouble {
     fn drop(&mut self) {
-        // It lets go of the server first, if that has not ended; then neither can fail.
+        // SIGTERM makes strace detach. It may already have exited with the server.
         let _ = sys::signal(self.0.id(), libc::SIGTERM);
         let _ = self.0.wait();
     }

@@ -1,9 +1,9 @@
-//! Programs that find their primary by Sentinel, while it is killed, replaced and frozen.
+//! Tests Sentinel client libraries while the primary is killed, switched over and frozen.
 //!
 //! ```text
-//!   stage.rs     three of our nodes, or three of redis-server with three Sentinels beside them
-//!   programs.rs  writers in several languages, with client libraries that we did not write
-//!   report.rs    how long each did not write, and what was lost
+//!   fixture.rs   three Almandine nodes, or three Redis servers with three Sentinels
+//!   programs.rs  writers built on third-party client libraries
+//!   report.rs    write gaps and lost writes
 //! ```
 
 mod programs;
@@ -19,25 +19,24 @@ pub use self::stage::{Servers, Stage};
 
 use self::programs::Writer;
 
-/// How long a program may need until it writes again: real Sentinels take that long for a frozen primary and more.
+/// Time allowed for a client to resume writing. Redis Sentinel can be very slow with a frozen primary.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What happens to the primary.
+/// A fault applied to the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// `kill -9`; it comes back when another one leads.
+    /// `kill -9`, with a restart after the failover.
     Killed,
     /// `SENTINEL FAILOVER`.
     Switched,
-    /// `SIGSTOP` until another one leads.
+    /// `SIGSTOP` until the failover.
     Frozen,
 }
 
 impl Fault {
-    /// All of them.
     pub const ALL: [Fault; 3] = [Fault::Killed, Fault::Switched, Fault::Frozen];
 
-    /// For people.
+    /// Returns the name used in flags and reports.
     pub fn name(self) -> &'static str {
         match self {
             Fault::Killed => "killed",
@@ -55,7 +54,7 @@ impl FromStr for Fault {
     }
 }
 
-/// The one of `all` that is called so.
+/// Finds the element of `all` with the given name.
 fn named<T: Copy>(
     all: impl IntoIterator<Item = T>,
     name_of: fn(T) -> &'static str,
@@ -65,23 +64,23 @@ fn named<T: Copy>(
     found.ok_or_else(|| format!("nothing is called {name}"))
 }
 
-/// What is played.
+/// Test settings.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Who serves.
+    /// The servers under test.
     pub servers: Servers,
-    /// Who writes.
+    /// The client libraries to run.
     pub libraries: Vec<Library>,
-    /// What happens to the primary, in this order.
+    /// The faults to inject, in order.
     pub faults: Vec<Fault>,
-    /// How often each of them comes.
+    /// How often the sequence of faults is repeated.
     pub times: usize,
 }
 
-/// Plays it; `tell` gets a line for each fault.
+/// Runs `plan`, passing a line per fault to `progress`.
 ///
 /// # Errors
-/// A program does not go on by itself, or the servers do not.
+/// Fails if a client or the servers do not recover on their own.
 pub fn play(plan: &Plan, mut tell: impl FnMut(&str)) -> Result<Report, String> {
     let mut stage = Stage::set(&plan.servers)?;
     let mut report = Report::default();

@@ -1,4 +1,4 @@
-//! Programs that write numbers to a set of their own, say each that is acknowledged, and try again what fails.
+//! Client programs that each add numbers to a set, print every acknowledged number and retry failures.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,7 +10,7 @@ use super::stage::Stage;
 use super::{Fault, PATIENCE, named};
 use crate::process::{Heard, Tool, wait_until};
 
-/// Names the program on go-redis: it must be built, and there is no usual place for it. See `data/sentinel/go_redis`.
+/// Environment variable with the path of the go-redis writer, built from `data/sentinel/go_redis`.
 const GO_REDIS_VARIABLE: &str = "GO_REDIS_WRITER";
 
 /// A client library.
@@ -36,19 +36,19 @@ impl Library {
         Library::Celery,
     ];
 
-    /// Those that are installed; all of them where `CI` is set.
+    /// Returns the installed libraries. All are required if `CI` is set.
     pub fn installed() -> Vec<Library> {
         let installed = |library: &Library| library.program().is_some();
         Library::ALL.into_iter().filter(installed).collect()
     }
 
-    /// Whether a program on it writes again before the fault is over. A worker of Celery waits for its next task without a limit, at a
-    /// host that is silent, too.
+    /// Returns whether the client resumes writing before the fault is undone. A Celery worker blocks without a timeout,
+    /// even on a frozen server.
     pub(super) fn goes_on_after(self, fault: Fault) -> bool {
         (self, fault) != (Library::Celery, Fault::Frozen)
     }
 
-    /// For people.
+    /// Returns the name used in flags and reports.
     pub fn name(self) -> &'static str {
         match self {
             Library::RedisPy => "redis-py",
@@ -61,8 +61,8 @@ impl Library {
         }
     }
 
-    /// Writes after which a program has heard all that follows from a fault, such as the end of its old connection. Each write of
-    /// Celery takes a dozen requests, and as many connections as its worker has threads.
+    /// Returns the number of writes after which a client has seen all effects of a fault, such as its old connection
+    /// closing. Each Celery write takes a dozen requests and one connection per worker thread.
     pub(super) fn aftermath(self) -> usize {
         match self {
             Library::Celery => 10,
@@ -101,7 +101,7 @@ impl FromStr for Library {
     }
 }
 
-/// What a program has said, and when.
+/// The acknowledgements and errors that a program has printed.
 #[derive(Debug, Default)]
 struct Said {
     acknowledged: Vec<Instant>,
@@ -110,14 +110,14 @@ struct Said {
     last_error: String,
 }
 
-/// A program that runs.
+/// A running client program.
 pub(super) struct Writer {
     pub(super) library: Library,
     said: Arc<Mutex<Said>>,
     program: Heard,
 }
 
-/// What became of the writes of a program.
+/// A program's write counts.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Writes {
     pub(super) acknowledged: u64,
@@ -156,7 +156,7 @@ impl Writer {
         })
     }
 
-    /// Waits until it has written so often after `time`.
+    /// Waits for `times` writes to be acknowledged after `time`.
     pub(super) fn wait_for_writes_after(
         &self,
         time: Instant,
@@ -181,7 +181,7 @@ impl Writer {
         }
     }
 
-    /// Between two writes, of which the second came after `time`.
+    /// Returns the longest gap between two writes that ended after `time`.
     pub(super) fn longest_gap_since(&self, time: Instant) -> Duration {
         let said = lock(&self.said);
         let pairs = said.acknowledged.windows(2);
@@ -191,7 +191,7 @@ impl Writer {
         gaps.max().unwrap_or_default()
     }
 
-    /// Ends the program and looks for what was acknowledged.
+    /// Stops the program and counts its lost writes.
     pub(super) fn end(self, stage: &Stage) -> Result<Writes, String> {
         drop(self.program);
         let there: BTreeSet<u64> = stage.members_of(self.library.name())?;

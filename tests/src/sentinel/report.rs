@@ -1,4 +1,4 @@
-//! What was seen.
+//! The results of a Sentinel client run.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,14 +7,14 @@ use std::time::Duration;
 use super::Fault;
 use super::programs::{Library, Writes};
 
-/// See the module.
+/// Write gaps and loss counts.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// How long a program did not write, for each fault.
+    /// Write gaps by fault and library.
     gaps: BTreeMap<(Fault, Library), Vec<Duration>>,
     /// Writes that were acknowledged.
     pub acknowledged: u64,
-    /// Of these, those that are gone.
+    /// Acknowledged writes that were lost.
     pub lost: u64,
     /// Errors that the programs saw.
     pub errors: u64,

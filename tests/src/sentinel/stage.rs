@@ -1,5 +1,5 @@
-//! One primary with two replicas, and three ports on which Sentinel's protocol is spoken. What happens is asked there alone, so that
-//! our nodes and those of others are treated alike.
+//! A primary, two replicas and three Sentinel ports. State is queried only through the Sentinel protocol, so that
+//! Almandine and Redis are treated alike.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,11 +11,11 @@ use super::{Fault, PATIENCE};
 use crate::process::{Directory, Running, Server, Start, complaints, fail_for, wait_until};
 use crate::resp::{Client, Value};
 
-/// How long a port may take to answer: it may be that of a frozen node.
+/// Short, because the port may belong to a frozen node.
 const ANSWER: Duration = Duration::from_millis(500);
-/// How long a Sentinel of others takes a silent primary for alive, milliseconds: with less there are false alarms.
+/// Redis Sentinel's `down-after-milliseconds`. Lower values cause false alarms.
 const DOWN_AFTER: u32 = 1000;
-/// What a node may say when others are gone or come back, or when it stood still itself while it saved something.
+/// Warnings that are normal when peers stop or restart, or when a node is frozen during a disk write.
 const ORDINARY: [&str; 8] = [
     "the disk is slow",
     "Connection with master lost",
@@ -27,19 +27,19 @@ const ORDINARY: [&str; 8] = [
     "No quorum of the voters is reachable",
 ];
 
-/// Who serves.
+/// The servers under test.
 #[derive(Debug, Clone)]
 pub enum Servers {
     /// Three of our nodes with these arguments.
     Ours(Vec<String>),
-    /// Three of this server, and three Sentinels of it.
+    /// Three instances of this server, plus three in Sentinel mode.
     Sentinel(Server),
 }
 
-/// See the module.
+/// The running servers and their Sentinel ports.
 pub struct Stage {
     nodes: Vec<Node>,
-    /// Processes of their own, where they are none of the nodes'.
+    /// Separate Sentinel processes; empty for Almandine.
     sentinels: Vec<(Directory, Running)>,
     sentinel_ports: Vec<u16>,
     is_ours: bool,
@@ -61,10 +61,10 @@ fn told(error: impl std::fmt::Display) -> String {
 }
 
 impl Stage {
-    /// Starts the servers and brings them together.
+    /// Starts the servers and waits until the group is healthy.
     ///
     /// # Errors
-    /// They do not start, or do not find each other.
+    /// Fails if they do not start or the group does not form.
     pub fn set(servers: &Servers) -> Result<Stage, String> {
         let stage = match servers {
             Servers::Ours(args) => Stage::of_ours(args)?,
@@ -154,32 +154,32 @@ impl Stage {
         Ok(())
     }
 
-    /// A node, by number.
+    /// Returns a node's process.
     ///
     /// # Panics
-    /// If it does not run.
+    /// If it is not running.
     #[track_caller]
     pub fn node(&self, number: usize) -> &Running {
         let running = self.nodes[number].running.as_ref();
         running.unwrap_or_else(|| panic!("node {number} does not run"))
     }
 
-    /// Where Sentinel's protocol is spoken; of our nodes in their order.
+    /// Returns the Sentinel ports, in node order for Almandine.
     pub fn sentinel_ports(&self) -> Vec<u16> {
         self.sentinel_ports.clone()
     }
 
-    /// The first answer of a Sentinel port that gives one.
+    /// Returns the first successful reply from any Sentinel port.
     fn ask(&self, words: &[&str]) -> Option<Value> {
         self.sentinel_ports
             .iter()
             .find_map(|port| ask(*port, words))
     }
 
-    /// The number of the node that the ports name.
+    /// Returns the index of the primary according to Sentinel.
     ///
     /// # Errors
-    /// Nobody names one.
+    /// Fails if no port reports one.
     pub fn primary(&self) -> Result<usize, String> {
         let address = self.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"]);
         let found = address.clone().and_then(|address| self.number(address));
@@ -191,16 +191,16 @@ impl Stage {
         })
     }
 
-    /// Of the node with this address.
+    /// Returns the index of the node with this address.
     fn number(&self, address: Value) -> Option<usize> {
         let port = address.elements()?.get(1)?.text()?.parse::<u16>().ok()?;
         self.nodes.iter().position(|node| node.port == port)
     }
 
-    /// All ports name the same primary, whom two replicas follow.
+    /// Waits until every port reports a healthy primary with two connected replicas.
     ///
     /// # Errors
-    /// That does not come.
+    /// Fails on timeout.
     pub fn wait_until_whole(&self) -> Result<(), String> {
         match wait_until(PATIENCE, || {
             self.sentinel_ports.iter().all(|port| is_whole(*port))
@@ -210,10 +210,10 @@ impl Stage {
         }
     }
 
-    /// The ports name another primary than `before`; where it has one itself, that is not asked.
+    /// Waits until all ports, except the one on node `before`, report a different primary.
     ///
     /// # Errors
-    /// That does not come.
+    /// Fails on timeout.
     pub fn wait_for_another(&self, before: usize) -> Result<(), String> {
         let others = self.sentinel_ports.iter().enumerate();
         let others = others.filter(|(number, _)| !self.is_ours || *number != before);
@@ -228,10 +228,10 @@ impl Stage {
         }
     }
 
-    /// Does it to the primary; its number.
+    /// Applies `fault` to the primary and returns its index.
     ///
     /// # Errors
-    /// There is none, or the order is refused.
+    /// Fails if there is no primary or SENTINEL FAILOVER is rejected.
     pub fn inflict(&mut self, fault: Fault) -> Result<usize, String> {
         let primary = self.primary()?;
         let node = &mut self.nodes[primary];
@@ -248,10 +248,10 @@ impl Stage {
         Ok(primary)
     }
 
-    /// The victim is there again.
+    /// Restarts or resumes the victim.
     ///
     /// # Errors
-    /// It does not start.
+    /// Fails if it does not start.
     pub fn undo(&mut self, fault: Fault, victim: usize) -> Result<(), String> {
         let node = &mut self.nodes[victim];
         match fault {
@@ -262,10 +262,10 @@ impl Stage {
         Ok(())
     }
 
-    /// The numbers in a set, as the primary has it.
+    /// Reads a set of numbers from the primary.
     ///
     /// # Errors
-    /// It does not say.
+    /// Fails if SMEMBERS fails.
     pub fn members_of(&self, key: &str) -> Result<BTreeSet<u64>, String> {
         let port = self.nodes[self.primary()?].port;
         let mut client = Client::connect(local(port)).map_err(told)?;
@@ -277,7 +277,7 @@ impl Stage {
         Ok(members.iter().filter_map(number).collect())
     }
 
-    /// What all servers have said.
+    /// Returns the logs of all data nodes.
     pub fn logs(&self) -> String {
         let log = |node: &Node| {
             let said = std::fs::read(node.dir.path("log")).unwrap_or_default();
@@ -290,10 +290,10 @@ impl Stage {
         self.nodes.iter().map(log).collect()
     }
 
-    /// Fails for what a node of ours has complained about.
+    /// Checks Almandine's logs and stops the servers.
     ///
     /// # Panics
-    /// If one has.
+    /// On an unexpected warning.
     pub fn end(self) {
         if self.is_ours {
             fail_for(&complaints(&self.logs(), &ORDINARY), "logs say");

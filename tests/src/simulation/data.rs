@@ -1,6 +1,7 @@
-//! What a node has of its shard's data: numbered writes in their order, whom it copies them from and who copies them from it, and
-//! which of them it has acknowledged. The order of things is that of the product's journal and of its replicas; every write is on
-//! disk at once, unless a power loss takes the tail.
+//! A model of a node's dataset: numbered writes, replication links and acknowledgements.
+//!
+//! Steps happen in the same order as in the real journal and replication code. Every write is on disk immediately,
+//! unless a power loss truncates the tail.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -9,15 +10,15 @@ use almandine_cluster::dataset::{Contents, Divergence};
 use almandine_cluster::history::{History, Id};
 use almandine_cluster::id::{NodeId, ShardId};
 
-/// The numbers of writes, ascending: a later one was begun later.
+/// Write numbers, ascending in the order in which the writes started.
 pub(super) type Log = Rc<Vec<u64>>;
 
-/// What primary and replica say to each other. `link` names a connection.
+/// A replication message. `link` identifies the connection.
 #[derive(Debug, Clone)]
 pub(super) enum Packet {
-    /// A replica wants to have everything.
+    /// A replica requests the stream.
     Attach { link: u64 },
-    /// All of it, as it is now.
+    /// The primary's entire current log.
     Stream {
         link: u64,
         log: Log,
@@ -25,7 +26,7 @@ pub(super) enum Packet {
         /// The sender's shard and epoch.
         term: Option<(ShardId, u64)>,
     },
-    /// A replica has so much.
+    /// A replica acknowledges an offset.
     Confirm { link: u64, offset: usize },
 }
 
@@ -34,9 +35,9 @@ pub(super) enum Packet {
 pub(super) struct Copier {
     pub(super) host: usize,
     pub(super) link: u64,
-    /// What it has, by its own word over this connection.
+    /// The offset acknowledged over this connection.
     pub(super) confirmed: Option<usize>,
-    /// What it was sent, and when.
+    /// The last offset sent, and when.
     pub(super) sent: Option<(usize, u64)>,
 }
 
@@ -57,7 +58,7 @@ pub(super) struct Resync {
     pub(super) loaded_at: u64,
 }
 
-/// A client that waits until its write is safe.
+/// A write that has not been acknowledged yet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Waiting {
     pub(super) write: u64,
@@ -65,7 +66,7 @@ pub(super) struct Waiting {
     leadership: u64,
 }
 
-/// See the module.
+/// A node's dataset and replication state.
 pub(super) struct Data {
     pub(super) log: Log,
     pub(super) history: Rc<History>,
@@ -76,9 +77,9 @@ pub(super) struct Data {
     pub(super) copiers: BTreeMap<NodeId, Copier>,
     pub(super) upstream: Option<Upstream>,
     awaited: BTreeSet<NodeId>,
-    /// Up to where all who are waited for have it; none = nobody is waited for.
+    /// The offset that all awaited replicas have acknowledged, or `None` if none is awaited.
     confirmed: Option<usize>,
-    /// How often what was not acknowledged was given up.
+    /// Incremented whenever pending writes are abandoned.
     leadership: u64,
     waiting: VecDeque<Waiting>,
 }
@@ -114,7 +115,7 @@ impl Data {
         }
     }
 
-    /// What a process finds in its files when it starts again; its stream continues under `id`.
+    /// Returns the state recovered from disk after a restart. The stream continues under `id`.
     pub(super) fn restarted(&self, id: Id) -> Data {
         let mut data = Data {
             history: self.history.clone(),
@@ -127,7 +128,7 @@ impl Data {
         data
     }
 
-    /// The data files are gone.
+    /// Simulates the loss of the data files.
     pub(super) fn wipe(&mut self, id: Id) {
         *self = Data {
             contents: Contents::Partial,
@@ -153,7 +154,7 @@ impl Data {
         self.upstream.as_ref().is_some_and(|up| up.is_linked)
     }
 
-    /// A client writes.
+    /// Appends a client write.
     pub(super) fn append(&mut self, write: u64) {
         Rc::make_mut(&mut self.log).push(write);
         self.waiting.push_back(Waiting {
@@ -163,7 +164,7 @@ impl Data {
         });
     }
 
-    /// Those whose clients hear by now that they are done.
+    /// Removes and returns the pending writes that can now be acknowledged.
     pub(super) fn acknowledge(&mut self) -> Vec<u64> {
         let leadership = self.leadership;
         self.waiting
@@ -181,14 +182,14 @@ impl Data {
     pub(super) fn wait_for(&mut self, replicas: BTreeSet<NodeId>) {
         match replicas.is_empty() {
             true => self.confirmed = None,
-            // What was written before may have been acknowledged.
+            // Earlier writes may already have been acknowledged.
             false => self.confirmed = self.confirmed.or(Some(self.log.len())),
         }
         self.awaited = replicas;
         self.confirm();
     }
 
-    /// How far those are who are linked.
+    /// Returns the acknowledged offset of each connected replica.
     pub(super) fn confirmed(&self) -> BTreeMap<NodeId, u64> {
         let copiers = self.copiers.iter();
         copiers
@@ -196,7 +197,7 @@ impl Data {
             .collect()
     }
 
-    /// Somebody has confirmed something, or others are waited for.
+    /// Advances `confirmed` to the lowest offset of the awaited replicas.
     fn confirm(&mut self) {
         let of = |node: &NodeId| self.copiers.get(node).and_then(|copier| copier.confirmed);
         let least = self.awaited.iter().map(of).min().flatten();
@@ -214,8 +215,8 @@ impl Data {
         }
     }
 
-    /// Takes what the primary has, and returns whether the stream flows. A new link starts with `resync` unless it can continue;
-    /// with `rewinds` it drops a diverged suffix instead.
+    /// Applies the primary's log and returns whether the link is up. A new link starts `resync` unless a partial resync
+    /// is possible; with `rewinds` it drops a diverged suffix instead.
     pub(super) fn take(
         &mut self,
         (log, history): (&Log, &Rc<History>),
@@ -264,7 +265,8 @@ impl Data {
         Ok(running.is_none())
     }
 
-    /// Quarantines what the product would, and checks that no write is about to exist nowhere.
+    /// Quarantines diverged writes as the real node would, and checks that every write survives on the primary or in
+    /// quarantine.
     fn preserve(&mut self, log: &Log, history: &History) -> Result<Divergence, String> {
         let offset = self.log.len() as u64;
         let common = history.common(log.len() as u64, &self.history, offset);

@@ -1,5 +1,5 @@
-//! Shards that serve clients while nodes die, stand still, lose their files and are cut off, and while operators hand over,
-//! force, and change what is promised.
+//! Schedules in which shards serve clients while nodes crash, freeze, lose their files and are partitioned. Operators
+//! also run switchovers, force failovers and change durability settings.
 
 use almandine_cluster::failover::{Event, Settings, TwoNodePolicy};
 use almandine_cluster::machine::Order;
@@ -10,17 +10,17 @@ use almandine_storage::Rng;
 use super::settle;
 use super::world::World;
 
-/// Until all are in their places.
+/// Time allowed for the cluster to form.
 const FOUNDING_MS: u64 = 10_000;
-/// Nothing goes wrong at the beginning.
+/// Time before the first fault.
 const CALM_MS: u64 = 1_500;
 const TROUBLE_MS: u64 = 9_000;
 
-/// Members of each shard, the primary first, then witnesses.
+/// The size of each shard and the number of witnesses. Hosts are numbered in that order, each shard's primary first.
 struct Plan {
     shards: &'static [usize],
     witnesses: usize,
-    /// Whether operators say TAKEOVER, too.
+    /// Whether operators also run TAKEOVER.
     takes_over: bool,
 }
 
@@ -32,7 +32,7 @@ impl Plan {
         kinds
     }
 
-    /// The primary of each data node, its slots if it is one.
+    /// Returns each data node's primary, and its slots if it is a primary itself.
     fn places(&self) -> Vec<(usize, Option<SlotSet>)> {
         let share = SLOTS / self.shards.len();
         let mut places = Vec::new();
@@ -62,7 +62,7 @@ pub(super) fn settings(dice: &mut Rng) -> Settings {
     }
 }
 
-/// Plays a schedule in a world that `prepare` sees first, and returns that world.
+/// Runs a schedule and returns its world. `prepare` is called on the world first.
 pub(super) fn play(seed: u64, mut dice: Rng, prepare: fn(&mut World)) -> Result<World, String> {
     let (shards, witnesses): (&[usize], usize) = match dice.below(8) {
         0 | 1 => (&[2], 0),
@@ -140,7 +140,7 @@ fn found(world: &mut World, plan: &Plan) -> Result<(), String> {
     Err("no cluster comes together".to_owned())
 }
 
-/// Something goes wrong, or somebody wants something.
+/// Applies a random fault or operator action.
 fn disturb(world: &mut World, dice: &mut Rng, plan: &Plan) -> Result<(), String> {
     let (host, other) = (dice.below(world.len()), dice.below(world.len()));
     let acting: Vec<usize> = (0..world.len()).filter(|&of| world.acts(of)).collect();
@@ -186,7 +186,8 @@ fn disturb(world: &mut World, dice: &mut Rng, plan: &Plan) -> Result<(), String>
             let settings = settings(dice);
             world.configure(settings);
         }
-        // A voter forgets that it has just extended a lease; another has not heard of the primary for longer.
+        // One voter restarts and forgets the lease that it just granted, while another has already lost contact with
+        // the primary.
         25 if host != primary && other != primary && host != other => {
             world.cut(primary, other, 2_000);
             world.cut(other, primary, 2_000);

@@ -17,7 +17,7 @@ pub(super) const SEEDS: usize = 3;
 /// Interval between attempts to reach seeds that are not members.
 const DIAL_MS: u64 = 2_000;
 
-/// What the simulator knows about the group as a whole.
+/// Group-wide state for the invariant checks.
 #[derive(Debug, Default)]
 pub(super) struct Group {
     /// The writes of the backup that it was restored from.
@@ -71,7 +71,7 @@ impl GroupNode {
 }
 
 impl World {
-    /// A frame for the bootstrap logic arrives.
+    /// Delivers a frame to the bootstrap logic.
     pub(super) fn greet(&mut self, host: usize, frame: Frame) -> Result<(), String> {
         let seen = Some(SEEN_AT);
         self.step_bootstrap(host, Event::Received(Box::new(Greeting { frame, seen })))
@@ -168,7 +168,7 @@ impl World {
         admission != Admission::Accept
     }
 
-    /// A host serves clients: there is only ever one group that does, and it has the backup.
+    /// Checks, for a host that serves clients, that only one group ever serves and that it has the backup's writes.
     pub(super) fn check_group(&mut self, host: usize, (cluster, _): Line) -> Result<(), String> {
         let Some(keeper) = self.hosts[host]
             .keeper

@@ -1,4 +1,4 @@
-//! What must be true of nodes that serve clients, at every moment and in peace.
+//! Safety invariants of nodes that serve clients, and liveness checks after faults stop.
 
 use almandine_cluster::failover::LEASE_MS;
 use almandine_cluster::id::{NodeId, ShardId};
@@ -7,15 +7,15 @@ use almandine_cluster::topology::{AckMode, Change, Role, Shard};
 
 use super::world::World;
 
-/// How long the voters of a node that nobody could outvote need to grant it something.
+/// Time for a primary to obtain its first lease once there are enough voters to outvote it.
 const BOUND_MS: u64 = 700;
-/// A lease by the slowest clock, and a little.
+/// The lease duration on the slowest clock, plus a margin.
 const LEASE_MAX_MS: u64 = LEASE_MS + LEASE_MS / 32;
-/// A replica in peace may lack so many writes.
+/// Writes by which a replica may lag after recovery.
 const LAG_MAX: usize = 8;
 
 impl World {
-    /// Nobody else acts for the same shard.
+    /// Checks that no other host acts as primary of the same shard in the same generation.
     pub(super) fn check_alone(&self, host: usize) -> Result<(), String> {
         let acts = |host: usize| {
             let of = &self.hosts[host];
@@ -36,7 +36,7 @@ impl World {
         }
     }
 
-    /// Whoever could be replaced has spoken with a majority of the voters within the time of a lease.
+    /// Checks that a primary that can be outvoted has reached a quorum within the last lease period.
     pub(super) fn check_heard(&self, host: usize) -> Result<(), String> {
         let Some(keeper) = &self.hosts[host].keeper else {
             return Ok(());
@@ -68,7 +68,7 @@ impl World {
         }
     }
 
-    /// A replica to which the primary hands over has everything.
+    /// Checks that the target of a switchover has all of the primary's writes.
     pub(super) fn check_hand_over(&self, host: usize, change: &Change) -> Result<(), String> {
         let Change::Promote {
             shard,
@@ -81,7 +81,7 @@ impl World {
         let Some(keeper) = &self.hosts[host].keeper else {
             return Ok(());
         };
-        // Who has led the log and stood still may propose a failover for which it is too late by now.
+        // A former Raft leader that was frozen may propose a stale failover.
         if !keeper.is_taking_over() && self.is_led_without(host) {
             return Ok(());
         }
@@ -93,7 +93,7 @@ impl World {
         let Some(pausing) = of.keeper.as_ref().filter(|_| of.machine.is_some()) else {
             return Ok(());
         };
-        // A replica that stood still may propose what it was to do at an earlier epoch: the log refuses that.
+        // A replica that was frozen may propose for an old epoch, which is rejected when applied.
         if pausing
             .shard(*shard)
             .is_some_and(|led| led.epoch > *expected_epoch)
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Whether another host leads the log.
+    /// Returns whether another host is the Raft leader.
     fn is_led_without(&self, host: usize) -> bool {
         let mut others = self.hosts.iter().enumerate();
         others.any(|(other, of)| {
@@ -155,8 +155,8 @@ impl World {
         })
     }
 
-    /// Whether nobody who could lead a shard has its data, because files were lost while others were let go, or because an operator
-    /// forced one who lost them then: only an operator can say how that goes on.
+    /// Returns whether no promotable node has the shard's data, so that only an operator can recover it. This happens
+    /// when files are lost after the in-sync set shrank, or on a node that was then forced.
     fn is_at_its_end(&self, id: ShardId, shard: &Shard) -> bool {
         let is_whole = |node: NodeId| {
             let host = self.host_of(node);
@@ -171,7 +171,7 @@ impl World {
         must_be_forced && (is_wiped || is_forced) && !able.any(|&node| is_whole(node))
     }
 
-    /// In peace: every shard has a primary that serves, and every replica has what it has.
+    /// Checks after recovery that every shard has a serving primary and that all replicas have caught up.
     pub(super) fn must_serve(&self) -> Result<(), String> {
         for host in 0..self.len() {
             let Some(keeper) = &self.hosts[host].keeper else {
@@ -184,7 +184,7 @@ impl World {
             }
             let leads_nothing = led.is_some_and(|(_, led)| led.slots.is_empty());
             let is_sound = match keeper.role() {
-                // Whoever was told to take over may have forgotten whose replica another was.
+                // A TAKEOVER may have lost the entry that made this node a replica.
                 Some(Role::Primary(_)) if leads_nothing => self.service.promises.has_takeovers(),
                 Some(Role::Primary(shard)) => {
                     let served_at = keeper.served_at;

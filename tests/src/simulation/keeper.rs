@@ -1,4 +1,5 @@
-//! What stands beside the machine in a node, as the product has it: the failover machine with a clock of its own, and the data.
+//! The parts of a simulated node outside the cluster state machine: the failover state machine, its clock and the
+//! dataset.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,11 +16,11 @@ use almandine_cluster::topology::{AckMode, Role, Shard, Topology};
 use super::data::Data;
 use super::group::GroupNode;
 
-/// A clock that only goes forward, at a rate of its own.
+/// A monotonic clock with an offset and drift.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Clock {
     pub(super) ahead: u64,
-    /// Millionths that it is fast.
+    /// Positive if the clock runs fast.
     pub(super) rate: i64,
 }
 
@@ -33,36 +34,36 @@ impl Clock {
     }
 }
 
-/// See the module.
+/// A node's failover and replication state.
 #[derive(Debug)]
 pub(super) struct Keeper {
     pub(super) clock: Clock,
     pub(super) failover: Option<(NodeId, Failover)>,
     pub(super) log_view: Option<LogView>,
     pub(super) authority: Authority,
-    /// It has been allowed to act since it was named.
+    /// Whether the node has been allowed to serve since its promotion.
     pub(super) leads: bool,
     own: Option<Own>,
     dataset: Dataset,
     /// A change of provenance that the machine has yet to persist.
     pub(super) lineage: Option<Lineage>,
-    /// In a replication group.
+    /// Present if the node belongs to a replication group.
     pub(super) group: Option<GroupNode>,
     pub(super) data: Data,
-    /// Its files are read by then.
+    /// When the node finishes loading its files.
     pub(super) reads_until: u64,
-    /// Writes pause until then, by its own clock.
+    /// The end of a write pause, on the node's clock.
     pub(super) paused_until: Option<u64>,
     pub(super) lagging: BTreeSet<NodeId>,
     pub(super) silent: BTreeSet<NodeId>,
     pub(super) attached_at: u64,
-    /// Since when others can decide without it, in true time.
+    /// Since when the other voters can form a quorum without this node, in simulator time.
     pub(super) is_bound_since: Option<u64>,
-    /// When it has served a client as a primary last.
+    /// When the node last served a client as primary.
     pub(super) served_at: Option<u64>,
     pub(super) inbox: VecDeque<Event>,
     pub(super) is_busy: bool,
-    /// What keeps it from serving.
+    /// An injected impairment that keeps the node from serving.
     pub(super) fault: Option<Impairment>,
 }
 
@@ -92,7 +93,7 @@ impl Keeper {
         }
     }
 
-    /// The process has started again.
+    /// Resets volatile state after a restart.
     pub(super) fn restart(&mut self, id: Id, reads_until: u64) {
         *self = Keeper {
             reads_until,
@@ -101,7 +102,7 @@ impl Keeper {
         };
     }
 
-    /// What the machine says is told to the failover machine, which begins anew with another name.
+    /// Queues the cluster state for the failover state machine, which is recreated if the node ID has changed.
     pub(super) fn note(&mut self, machine: &Machine, settings: Settings, true_ms: u64) {
         let identity = machine.identity();
         let myself = identity.node;
@@ -129,7 +130,7 @@ impl Keeper {
         self.inbox.push_back(Event::Changed(log_view));
     }
 
-    /// The failover machine hears this now, and so does all else in the node.
+    /// Applies a view to the rest of the node, at the moment that the failover state machine handles it.
     pub(super) fn learn(&mut self, log_view: &LogView, true_ms: u64) {
         let can_be_outvoted = [&log_view.voter_sets.voters, &log_view.voter_sets.coming];
         let can_be_outvoted = can_be_outvoted.iter().all(|set| set.len() >= 3);
@@ -155,13 +156,13 @@ impl Keeper {
         self.topology()?.shards().get(&id)
     }
 
-    /// The epoch of its shard, by its own knowledge.
+    /// Returns the shard's epoch in this node's view.
     pub(super) fn epoch(&self) -> u64 {
         let shard = self.role().and_then(Role::shard);
         shard.and_then(|id| self.shard(id)).map_or(0, |it| it.epoch)
     }
 
-    /// The shard that it leads, by its own knowledge.
+    /// Returns the shard that this node believes it is primary of.
     pub(super) fn led(&self) -> Option<ShardId> {
         match self.role() {
             Some(Role::Primary(shard)) => Some(shard),
@@ -169,13 +170,13 @@ impl Keeper {
         }
     }
 
-    /// Whether it has proposed itself because an operator, or its primary, wants it.
+    /// Returns whether the node has proposed its own promotion as part of a switchover.
     pub(super) fn is_taking_over(&self) -> bool {
         let failover = self.failover.as_ref();
         failover.is_some_and(|(_, failover)| failover.hand_over_state() == "failover-in-progress")
     }
 
-    /// Whom it follows, by its own knowledge; nobody before it knows what was decided.
+    /// Returns the primary to replicate from, or `None` until the node has caught up with the Raft log.
     pub(super) fn followed(&self) -> Option<NodeId> {
         let is_current = self.log_view.as_ref()?.is_current;
         match self.role() {
@@ -184,7 +185,7 @@ impl Keeper {
         }
     }
 
-    /// The shard with slots for which it may act as the primary at this moment.
+    /// Returns the shard that the node may currently serve as primary, if that shard has slots.
     pub(super) fn acts(&self, true_ms: u64) -> Option<ShardId> {
         let is_held = self.group.as_ref().is_some_and(GroupNode::is_held);
         let is_given =
@@ -207,7 +208,7 @@ impl Keeper {
         }
     }
 
-    /// Whether clients may write to the shard that it acts for.
+    /// Returns whether clients may write to `shard`, which this node serves.
     pub(super) fn takes_writes(&self, shard: ShardId, min_insync: usize, true_ms: u64) -> bool {
         let now = self.clock.now(true_ms).ms;
         let is_paused = self.paused_until.is_some_and(|until| now < until);
@@ -238,7 +239,7 @@ impl Keeper {
         }
     }
 
-    /// How its data stands, if that is news.
+    /// Reports the dataset's status to the failover state machine if it has changed.
     pub(super) fn look_at_own(&mut self, true_ms: u64) {
         let (Some((myself, _)), Some(log_view)) = (&self.failover, &self.log_view) else {
             return;

@@ -43,7 +43,7 @@ fn primary(world: &World) -> Option<usize> {
     (0..world.len()).find(|&host| world.acts(host))
 }
 
-/// What `/readyz` would reply.
+/// Returns whether the host would pass `/readyz`.
 fn is_ready(world: &World, host: usize) -> bool {
     world.hosts[host].keeper.as_ref().is_some_and(|keeper| {
         let shard = keeper.role().and_then(|role| keeper.shard(role.shard()?));

@@ -1,22 +1,22 @@
-//! Many machines of the cluster crate in one process, with a clock, a network, disks and dice of their own: one seed is one
-//! schedule, and the same seed is the same schedule again.
+//! Deterministic simulation of the cluster state machines, with simulated clocks, network and disks. Each seed always
+//! produces the same schedule.
 //!
 //! ```text
-//!   mod.rs     a schedule: hosts found, meet, crash, change slots; then everything heals and they must agree
-//!   failovers.rs   the same for nodes that serve clients, and have a failover machine and data
-//!   operators.rs   a replication group whose nodes are restored, added, replaced, cloned and removed
-//!     group.rs        how its nodes find each other, and what must hold of a group
+//!   mod.rs          membership schedules: hosts join, crash and move slots, then must converge
+//!   failovers.rs    schedules in which nodes also hold data, serve clients and fail over
+//!   operators.rs    a replication group whose nodes are restored, added, replaced, cloned and removed
+//!     group.rs        group bootstrap and group invariants
 //!   maintenance.rs  replacements, zone outages, impaired primaries and merges, with no operator to repair anything
-//!   world.rs       time, hosts, disks that lose what was not acknowledged, a network that loses, delays, repeats
-//!   trouble.rs     what goes wrong with them
-//!   rules.rs       what must hold of machines after every event, whatever happens
-//!     registers.rs    what clients are told of the topology, one thing after the other
-//!     succession.rs   who may follow a primary where nothing may be lost
-//!   service.rs     failover machines at work, streams of data, clients that write and read
-//!     keeper.rs       what stands beside the machine in a node
-//!     data.rs         a node's copy of the data, and whom it speaks with about it
-//!   inspection.rs  what must hold of nodes that serve clients
-//!     promises.rs     what clients were told of their writes
+//!   world.rs        time, hosts, disks that lose unsynced writes, a network that drops, delays and duplicates
+//!   faults.rs       fault injection
+//!   invariants.rs   safety checks on the cluster state machine after every event
+//!     registers.rs    acknowledged topology changes must stay visible
+//!     promotions.rs   in durable mode, only in-sync replicas may be promoted
+//!   service.rs      runs the failover state machines, replication and clients
+//!     runtime.rs      a node's state outside the cluster state machine
+//!     data.rs         a node's dataset and replication links
+//!   inspection.rs   invariants of nodes that serve clients
+//!     durability.rs   acknowledged writes must survive
 //! ```
 
 mod data;
@@ -48,21 +48,21 @@ use almandine_storage::Rng;
 
 use self::world::World;
 
-/// What one schedule has seen.
+/// Counters from one or more schedules.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Seen {
-    /// Events of machines.
+    /// Events handled by the cluster state machines.
     pub events: u64,
     /// Frames that arrived.
     pub frames: u64,
     pub crashes: u64,
-    /// Requests of clients that were answered with success.
+    /// Client requests that succeeded.
     pub done: u64,
-    /// Lines of history that were begun by force.
+    /// Generations started by a forced failover.
     pub lines: u64,
-    /// Primaries that have taken over and serve.
+    /// Completed failovers.
     pub failovers: u64,
-    /// Writes that were acknowledged, and how many of them are gone, none of which may not.
+    /// Acknowledged writes. `lost` counts those whose loss was permitted.
     pub acknowledged: u64,
     pub lost: u64,
     /// Nodes that operators added, replaced, cloned or removed.
@@ -83,33 +83,33 @@ impl std::ops::AddAssign for Seen {
     }
 }
 
-/// Milliseconds of trouble, and of peace after it within which everybody must agree.
+/// How long faults are injected. The cluster must then converge within `CONVERGENCE_MS`.
 const TROUBLE_MS: u64 = 12_000;
 const PEACE_MS: u64 = 12_000;
-/// What was sent, or put off, before the peace has happened by then.
+/// Time for messages and restarts scheduled during the fault phase to complete.
 const LATE_MS: u64 = 3_500;
-/// How long those who agree must go on to agree.
+/// How long the cluster must stay converged.
 const AGREED_MS: u64 = 500;
 
-/// What a schedule is about.
+/// The kind of a schedule without data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Plot {
-    /// Nodes come together and part.
+    /// Nodes join and leave.
     Company,
-    /// One shard, whose nodes die and come back while others are forced.
+    /// One shard, with crashes and forced failovers.
     Shard,
-    /// One shard, whose nodes are killed and start again at once, on a network that loses, repeats and delays all the time.
+    /// One shard whose nodes crash and restart quickly, on a permanently degraded network.
     Elections,
 }
 
-/// Plays the schedule of a seed; the error says which rule was broken, and when.
+/// Runs the schedule for `seed`. The error names the violated invariant and the time.
 pub fn play(seed: u64) -> Result<Seen, String> {
     play_without(None, seed)
 }
 
-/// The same with machines that lack a rule of their own.
+/// Like `run_seed`, optionally with one safety rule disabled.
 fn play_without(off: Option<Rule>, seed: u64) -> Result<Seen, String> {
-    // Every other schedule sees logs that are shortened again and again.
+    // Every other schedule compacts the Raft log frequently.
     let log_max = seed.is_multiple_of(2).then_some(12);
     switches::set(Switches { off, log_max });
     let outcome = play_on(seed);
@@ -117,16 +117,15 @@ fn play_without(off: Option<Rule>, seed: u64) -> Result<Seen, String> {
     outcome
 }
 
-/// What many schedules have seen, and the seeds of those that broke a rule.
+/// The combined results of many schedules.
 #[derive(Debug, Default)]
 pub struct Many {
     pub seen: Seen,
-    /// In the order of the seeds.
+    /// Failing seeds and their errors, sorted by seed.
     pub broken: Vec<(u64, String)>,
 }
 
-/// Plays the schedules of many seeds on all processors, with machines that lack a rule if one is named. One that panics is
-/// broken.
+/// Runs a range of seeds on all CPUs, optionally with one safety rule disabled. A panic counts as a failure.
 pub fn play_many(seeds: Range<u64>, off: Option<Rule>) -> Many {
     let (next, end) = (AtomicU64::new(seeds.start), seeds.end);
     let work = || {
@@ -171,7 +170,7 @@ fn play_on(seed: u64) -> Result<Seen, String> {
     };
     let hosts = match plot {
         Plot::Company => 2 + dice.below(5),
-        // Two of them need force, and more do not.
+        // Favour two nodes, the only size that needs forced failovers.
         Plot::Shard => [2, 2, 2, 3, 4][dice.below(5)],
         Plot::Elections => 3 + 2 * dice.below(2),
     };
@@ -206,7 +205,7 @@ fn play_on(seed: u64) -> Result<Seen, String> {
     Ok(world.seen())
 }
 
-/// Everybody comes to agree, and stays so.
+/// Runs until the cluster converges, and checks that it stays converged.
 fn settle(world: &mut World) -> Result<(), String> {
     let end = world.now() + PEACE_MS;
     world.run_for(LATE_MS)?;
@@ -217,7 +216,7 @@ fn settle(world: &mut World) -> Result<(), String> {
     world.must_agree()
 }
 
-/// One primary with all slots; all others are its replicas.
+/// Makes host 0 the primary of all slots and the other hosts its replicas.
 fn found_shard(world: &mut World) -> Result<(), String> {
     let (slots, primary) = (SlotSet::full(), world.name(0));
     let node = primary;
@@ -237,7 +236,7 @@ pub fn frames(seed: u64) -> Result<Vec<Vec<u8>>, String> {
     Ok(world.recorded().to_vec())
 }
 
-/// How much a cluster of so many members says while nothing happens.
+/// Measures the cluster bus traffic of an idle cluster of `hosts` nodes.
 pub fn idle(hosts: usize, seed: u64) -> Result<Idle, String> {
     const REST_MS: u64 = 10_000;
     let mut world = World::new(seed, &vec![Kind::Data; hosts]);
@@ -273,7 +272,7 @@ pub fn idle(hosts: usize, seed: u64) -> Result<Idle, String> {
     })
 }
 
-/// See [`idle`]. By node and second.
+/// The result of [`idle`], per node and second.
 #[derive(Debug, Clone, Copy)]
 pub struct Idle {
     pub members: usize,

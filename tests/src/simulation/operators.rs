@@ -16,7 +16,7 @@ use super::{failovers, settle};
 const SPARE: usize = SEEDS;
 const FORMING_MS: u64 = 40_000;
 const TROUBLE_MS: u64 = 9_000;
-/// How long the operator repairs after the trouble, and how often the group is checked.
+/// Time allowed for repairs after the fault phase. The group is checked every `CHECK_MS`.
 const REPAIR_MS: u64 = 60_000;
 const CHECK_MS: u64 = 250;
 /// How long the group is without a primary before the operator runs TAKEOVER.
@@ -178,7 +178,7 @@ impl Operator {
         world.run_for(4_000)
     }
 
-    /// Asks a member to remove one retired node.
+    /// Proposes the removal of one retired node.
     fn forget_retired(&self, world: &mut World) {
         let is_listed =
             |machine: &Machine, node: &NodeId| machine.topology().member(*node).is_some();

@@ -1,4 +1,4 @@
-//! What clients were promised: a write that was acknowledged is there for whoever is served later; who may forget one, and why.
+//! Checks that acknowledged writes are visible to later reads, except where their loss is permitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,23 +6,23 @@ use almandine_cluster::id::ShardId;
 
 use super::rules::Line;
 
-/// What goes wrong so soon after a write may keep it from a replica, and what goes wrong so shortly before.
+/// A fault up to `AFTER_MS` after a write, or `BEFORE_MS` before it, may keep it from reaching a replica.
 const SOON_MS: u64 = 150;
 const BEFORE_MS: u64 = 500;
 
-/// A write whose client has heard that it is done.
+/// An acknowledged write.
 #[derive(Debug)]
 pub(super) struct Acked {
     pub(super) at: u64,
     pub(super) by: usize,
     pub(super) line: Line,
-    /// Nothing but an operator's word may lose it.
+    /// If set, only an operator's forced failover may lose the write.
     pub(super) is_durable: bool,
-    /// Who copied from the primary then.
+    /// The replicas connected at the time.
     pub(super) copiers: BTreeSet<usize>,
 }
 
-/// Who serves clients of a shard.
+/// The host that serves a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Server {
     pub(super) host: usize,
@@ -30,15 +30,15 @@ pub(super) struct Server {
     pub(super) epoch: u64,
 }
 
-/// See the module.
+/// Tracks acknowledged writes and the faults that may excuse their loss.
 #[derive(Debug, Default)]
 pub(super) struct Promises {
     shards: BTreeMap<ShardId, BTreeMap<u64, Acked>>,
-    /// Whose clients were told that something may be lost.
+    /// Shards in which a TAKEOVER was run, which permits loss.
     forced: BTreeSet<ShardId>,
-    /// When something was wrong with a host, its links included.
+    /// The intervals in which each host or its links had a fault.
     troubles: BTreeMap<usize, Vec<(u64, u64)>>,
-    /// Who served last, and how often.
+    /// Each shard's last server, and its read count.
     servers: BTreeMap<ShardId, (Server, u64)>,
     pub(super) acknowledged: u64,
     pub(super) lost: u64,
@@ -50,17 +50,17 @@ impl Promises {
         self.shards.entry(shard).or_default().insert(write, acked);
     }
 
-    /// Whether somebody was told to take over, somewhere.
+    /// Returns whether a TAKEOVER was run in any shard.
     pub(super) fn has_takeovers(&self) -> bool {
         !self.forced.is_empty()
     }
 
-    /// Somebody was told to take over.
+    /// Records a TAKEOVER.
     pub(super) fn force(&mut self, shard: ShardId) {
         self.forced.insert(shard);
     }
 
-    /// The shard promises less from now on.
+    /// Marks the shard's acknowledged writes as non-durable.
     pub(super) fn weaken(&mut self, shard: ShardId) {
         for acked in self.shards.entry(shard).or_default().values_mut() {
             acked.is_durable = false;
@@ -86,7 +86,7 @@ impl Promises {
         troubles.any(|&(from, to)| from <= at + SOON_MS && at <= to + BEFORE_MS)
     }
 
-    /// Whether the server need not have it.
+    /// Returns whether `server` may lack a non-durable write.
     fn is_excused(&self, acked: &Acked, server: Server) -> bool {
         acked.line != server.line
             || !acked.copiers.contains(&server.host)
@@ -95,7 +95,8 @@ impl Promises {
                 .any(|&host| self.is_troubled(host, acked.at))
     }
 
-    /// Clients read from a server with this log. `follows` = its line has all of another.
+    /// Checks a read from `server`, which holds `log`. `descends_from` tests whether its generation contains everything
+    /// committed in another.
     pub(super) fn check(
         &mut self,
         shard: ShardId,
@@ -105,7 +106,7 @@ impl Promises {
     ) -> Result<(), String> {
         let (last, count) = self.servers.entry(shard).or_insert((server, 0));
         *count += 1;
-        // Whoever goes on to serve has what it had.
+        // An unchanged server keeps its writes, so check only every 16th read.
         if *last == server && *count % 16 != 1 {
             return Ok(());
         }
@@ -121,10 +122,10 @@ impl Promises {
             let acked = self.shards.get(&shard).and_then(|acked| acked.get(&write));
             let Some(acked) = acked else { continue };
             if acked.line > server.line {
-                // It does not know that the others have gone on without it.
+                // This server has not learned of the newer generation yet.
                 continue;
             }
-            // Lines that were begun at both ends of a cut by operators know nothing of each other.
+            // Generations forced on opposite sides of a partition are independent.
             let is_told = self.forced.contains(&shard) || !follows(acked.line);
             let is_excused = !acked.is_durable && self.is_excused(acked, server);
             if !is_told && !is_excused {
@@ -138,7 +139,7 @@ impl Promises {
         Ok(())
     }
 
-    /// Whether a log has all that nothing may be lost of.
+    /// Returns whether `log` contains every acknowledged write that is still tracked.
     pub(super) fn has_all(&self, shard: ShardId, log: &[u64]) -> bool {
         let mut acked = self.shards.get(&shard).into_iter().flatten();
         acked.all(|(write, _)| log.binary_search(write).is_ok())

@@ -1,6 +1,5 @@
-//! A few slots, each with a client that has it given to a primary and taken away again, one thing after the other, whichever host
-//! it asks. What it was told holds until it asks for the next thing: whoever shows something else has lost an entry, or carried
-//! out an old one again.
+//! Uses a few slots as registers. Each has a client that alternately assigns and unassigns it through any host. An
+//! acknowledged state must hold until the next request; otherwise a Raft entry was lost or applied twice.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +10,10 @@ use almandine_cluster::topology::{Applied, Change, EmptyShardPolicy, Topology};
 
 use super::rules::Line;
 
-/// The first of these slots; schedules that play with them leave them alone otherwise.
+/// The first register slot. Schedules that use registers do not otherwise change these slots.
 const FIRST: u16 = 16_000;
 const COUNT: u64 = 5;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Registers {
     registers: BTreeMap<Slot, Register>,
@@ -24,9 +22,9 @@ pub(super) struct Registers {
 #[derive(Debug, Default)]
 struct Register {
     asked: Option<Asked>,
-    /// A host that was asked and has not said what came of it: that may still come, until the host is asked for something else.
+    /// A host whose last request has an unknown outcome. It may still commit until that host gets another request.
     owes: Option<usize>,
-    /// What it was told last; none = nothing certain.
+    /// The last acknowledged state, or `None` if the state is uncertain.
     told: Option<Told>,
 }
 
@@ -34,7 +32,6 @@ struct Register {
 struct Asked {
     client: u64,
     host: usize,
-    /// Whether the slot is to be owned.
     wants: bool,
 }
 
@@ -46,7 +43,7 @@ struct Told {
 }
 
 impl Registers {
-    /// What a client asks a host for next, unless it waits for an answer.
+    /// Returns the next proposal for `host`, unless the register has a request outstanding.
     pub(super) fn next(&mut self, host: usize, client: u64, topology: &Topology) -> Option<Order> {
         let number = FIRST + (client % COUNT) as u16;
         let slot = Slot::try_from(number).ok()?;
@@ -67,7 +64,7 @@ impl Registers {
         Some(Order::Change(match (wants, client % 2) {
             (false, _) => Change::DelSlots { slots },
             (true, 0) => Change::AddSlots { node, slots },
-            // As tools say it to every primary: it may be made already.
+            // Tools send this to every primary, so it may already have been applied.
             (true, _) => Change::GiveSlots {
                 by: node,
                 slots,
@@ -77,7 +74,7 @@ impl Registers {
         }))
     }
 
-    /// A client is answered, at this place of this line.
+    /// Records a reply given at index `applied` of `generation`.
     pub(super) fn answered(
         &mut self,
         client: u64,
@@ -104,7 +101,7 @@ impl Registers {
         }
     }
 
-    /// Nobody will be answered by this host any more.
+    /// Marks the host's pending requests as in doubt.
     pub(super) fn crashed(&mut self, host: usize) {
         for register in self.registers.values_mut() {
             if register.asked.take_if(|asked| asked.host == host).is_some() {
@@ -113,7 +110,8 @@ impl Registers {
         }
     }
 
-    /// Whether a topology shows what was told. `follows` = whether this line has all of another.
+    /// Checks that `topology` reflects the acknowledged states. `descends_from` tests whether its generation contains
+    /// everything committed in another.
     pub(super) fn check(
         &self,
         topology: &Topology,

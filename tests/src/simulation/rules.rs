@@ -1,4 +1,4 @@
-//! What must hold, whatever happens.
+//! Safety invariants of the cluster state machine, and convergence checks.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,41 +12,42 @@ use almandine_cluster::topology::{Applied, Change, RaftId, Topology};
 use super::registers::Registers;
 use super::succession::Succession;
 
-/// A line of history.
+/// A generation, qualified by its cluster.
 pub(super) type Line = (ClusterId, Generation);
 
-/// What was seen so far.
+/// The history needed to check the invariants.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     /// Clusters are being merged, so their members may leave them without being removed.
     pub(super) allows_moves: bool,
-    /// Who led in which term.
+    /// The Raft leader of each term.
     leaders: BTreeMap<(Line, u64), NodeId>,
-    /// What the topology was at which index.
+    /// The topology at each applied index.
     states: BTreeMap<(Line, u64), Topology>,
-    /// The highest epoch that a host knew of a cluster, and its highest index.
+    /// The highest epoch that each host has seen in a generation, and the first index observed there.
     known: BTreeMap<(usize, Line), (u64, u64)>,
-    /// The highest epoch that a client was told.
+    /// The highest epoch acknowledged to a client.
     told: BTreeMap<Line, u64>,
-    /// The members at the highest index that anybody has applied.
+    /// The members at the highest index applied by any node.
     latest: BTreeMap<Line, (u64, BTreeSet<NodeId>)>,
-    /// Where a host was, if it was there with others.
+    /// The generation and node ID of each host in a multi-node cluster.
     places: BTreeMap<usize, (Line, NodeId)>,
-    /// The highest epoch at the begin of a line that was forced without loss, and the line that it goes on from.
+    /// For each generation started by a lossless FORCE, its predecessor and starting epoch.
     forced: BTreeMap<Line, (Line, u64)>,
-    /// Who has led a shard with slots in which epoch.
+    /// The primary of each shard with slots, by epoch.
     leaderships: BTreeMap<(Line, ShardId, u64), NodeId>,
-    /// Whom a name of the log stands for, and since which join of it.
+    /// The node and join that each Raft ID belongs to.
     names: BTreeMap<(Line, RaftId), (NodeId, u64)>,
     registers: Registers,
     succession: Succession,
-    /// Clients that want a failover for an epoch that has passed in this line.
+    /// Clients that proposed a promotion for an outdated epoch, with the generation.
     late: BTreeMap<u64, Line>,
-    /// The line that a host was in last.
+    /// Each host's last generation.
     lines: BTreeMap<usize, Line>,
-    /// Hosts that were told to take over, and the client that waits for it: what they lack is lost.
+    /// Hosts with a pending TAKEOVER, which may lose committed entries, and the waiting client.
     takeovers: BTreeMap<usize, u64>,
-    /// What a host must know before it may say that it is current: what was decided when it started, or got its log.
+    /// The index that a host must apply before it reports being current: the commit index when it started or joined the
+    /// generation.
     due: BTreeMap<usize, (Line, u64)>,
     broken: Option<String>,
 }
@@ -57,7 +58,7 @@ fn line(machine: &Machine) -> Line {
 }
 
 impl Rules {
-    /// Keeps a broken rule for [`Rules::recall`].
+    /// Stores the first violation for [`Invariants::take_violation`].
     pub(super) fn remember(&mut self, outcome: Result<(), String>) {
         if let Err(broken) = outcome {
             self.broken.get_or_insert(broken);
@@ -68,7 +69,7 @@ impl Rules {
         self.broken.take().map_or(Ok(()), Err)
     }
 
-    /// After an event of a host.
+    /// Checks all invariants after `host` has handled an event.
     pub(super) fn check(
         &mut self,
         host: usize,
@@ -126,7 +127,7 @@ impl Rules {
         Ok(())
     }
 
-    /// A host is forced: FORCE loses nothing that was decided, TAKEOVER may.
+    /// Records a forced failover. FORCE must keep all committed entries; TAKEOVER need not.
     pub(super) fn forcing(&mut self, host: usize, node: NodeId, client: u64, is_takeover: bool) {
         if is_takeover {
             self.succession.force(node);
@@ -134,8 +135,8 @@ impl Rules {
         }
     }
 
-    /// A host's line only ever rises within its cluster; and a line that was forced without loss has all that was decided in
-    /// the one before.
+    /// Checks that a host's generation never decreases within a cluster, and that FORCE kept everything committed in
+    /// the previous one.
     fn check_line(&mut self, host: usize, line: Line, machine: &Machine) -> Result<(), String> {
         let before = self.lines.insert(host, line);
         let Some(before) = before.filter(|&before| before != line) else {
@@ -154,7 +155,7 @@ impl Rules {
         self.check_forced()
     }
 
-    /// How many lines have been begun by force.
+    /// Returns the number of generations started by a forced failover.
     pub(super) fn lines(&self) -> u64 {
         self.latest
             .keys()
@@ -173,7 +174,7 @@ impl Rules {
         Ok(())
     }
 
-    /// Whether a line has everything that was ever decided in another.
+    /// Returns whether `generation` contains everything committed in `other`.
     pub(super) fn follows(&self, line: Line, other: Line) -> bool {
         let before = |line: &Line| self.forced.get(line).map(|(before, _)| *before);
         std::iter::successors(Some(line), before).any(|line| line == other)
@@ -188,9 +189,9 @@ impl Rules {
         self.registers.next(host, client, topology)
     }
 
-    /// A failover for an epoch before that which a host knows of.
+    /// Returns a promotion for the shard's previous epoch, which must be rejected.
     pub(super) fn late_promotion(&mut self, client: u64, machine: &Machine) -> Option<Change> {
-        // Until it has applied something of a line that it has just come to, what it knows is of the one before.
+        // Until the node applies an entry of a new generation, its topology is that of the previous one.
         if machine.applied() == 0 {
             return None;
         }
@@ -219,7 +220,7 @@ impl Rules {
         }
     }
 
-    /// A shard with slots has one primary in each epoch, and a name of the log stands for one life of a node's log.
+    /// Checks that a shard with slots has one primary per epoch, and that no Raft ID is reused.
     fn check_names(&mut self, line: Line, topology: &Topology) -> Result<(), String> {
         for (&shard, place) in topology.shards() {
             if place.slots.is_empty() || place.epoch == 0 {
@@ -247,13 +248,12 @@ impl Rules {
         Ok(())
     }
 
-    /// Whether a host is in another line than before.
     pub(super) fn is_in_another_line(&self, host: usize, machine: &Machine) -> bool {
         let before = self.lines.get(&host);
         before.is_some_and(|&before| before != line(machine))
     }
 
-    /// Another node is on the host from now on.
+    /// Clears a host's state when a different node is installed on it.
     pub(super) fn forget(&mut self, host: usize) {
         self.started(host);
         self.is_up(host);
@@ -261,18 +261,18 @@ impl Rules {
         self.lines.remove(&host);
     }
 
-    /// A host begins again with what its disk has.
+    /// Records that a host is restarting from its disk.
     pub(super) fn started(&mut self, host: usize) {
         self.due.remove(&host);
         self.registers.crashed(host);
     }
 
-    /// What the disk had was looked at: a takeover from before the crash was there, or never will be.
+    /// Records that recovery is complete. A TAKEOVER from before the crash was either persisted or is lost.
     pub(super) fn is_up(&mut self, host: usize) {
         self.takeovers.remove(&host);
     }
 
-    /// Whoever says that it is current knows what was decided before it began.
+    /// Checks that a node that reports being current has applied everything committed before it started.
     fn check_currency(&mut self, host: usize, line: Line, machine: &Machine) -> Result<(), String> {
         let decided = self.latest.get(&line).map_or(0, |latest| latest.0);
         let due = self.due.entry(host).or_insert((line, decided));
@@ -289,7 +289,7 @@ impl Rules {
         Ok(())
     }
 
-    /// Nobody leaves the others before they have let it go.
+    /// Checks that no node leaves its cluster before it has been removed.
     fn check_place(&mut self, host: usize, line: Line) -> Result<(), String> {
         let Some((before, node)) = self.places.get(&host).copied() else {
             return Ok(());
@@ -299,7 +299,7 @@ impl Rules {
             return Ok(());
         }
         self.places.remove(&host);
-        // A line that was begun by TAKEOVER may count on whom the one before has let go since.
+        // A generation started by TAKEOVER may still list a node that the previous one has since removed.
         let lines = self.latest.range(before..);
         let mut lines = lines.take_while(|(line, _)| line.0 == before.0);
         match !self.allows_moves && lines.all(|(_, (_, members))| members.contains(&node)) {
@@ -331,12 +331,12 @@ impl Rules {
         }
         let epoch = topology.current_epoch;
         let (highest, _) = self.known.entry((host, line)).or_insert((epoch, applied));
-        // Applied again after a start; the index may be lower then, and the epoch with it, but not lower than it was there.
+        // A restart reapplies the log, so the index and epoch may be lower for a while.
         *highest = (*highest).max(epoch);
         Ok(())
     }
 
-    /// In peace: everybody who is in a cluster sees the same one, with the same members, and somebody leads it.
+    /// Checks after recovery that all members of each cluster have the same topology and a Raft leader.
     pub(super) fn agree(&self, machines: &[&Machine]) -> Result<(), String> {
         if let Some(broken) = &self.broken {
             return Err(broken.clone());
@@ -352,7 +352,7 @@ impl Rules {
             if let Some((other, _)) = lower.find(|(_, others)| !have_let_go(others, members)) {
                 return Err(format!("{other:?} does not follow {line:?}"));
             }
-            // Else it counts on those who hear it no more.
+            // Otherwise this generation still lists members that ignore it.
             if is_alone {
                 self.agree_in(*line, members, machines)?;
             }
@@ -360,7 +360,7 @@ impl Rules {
         Ok(())
     }
 
-    /// The same of those who are in one line.
+    /// Checks the convergence of the nodes in one generation.
     fn agree_in(
         &self,
         line: Line,
@@ -370,7 +370,7 @@ impl Rules {
         let first = members[0].topology();
         let most_voters = members.iter().map(|machine| machine.voters().voters.len());
         if members.len() <= most_voters.max().unwrap_or(0) / 2 {
-            // They were let go while they were away, and those who could tell them were let go since.
+            // These nodes were removed while down, and every peer that could notify them has been removed since.
             return Ok(());
         }
         for machine in members {
@@ -428,8 +428,8 @@ impl Rules {
     }
 }
 
-/// Whether those of one line have let everybody go who is in another: one was forced at the other end of a cut, and lost its
-/// place at this one. Only operators can say which of the two goes on.
+/// Returns whether `these` have removed all `peers`, which forced a new generation across a partition. Only an operator
+/// can choose between the two.
 fn have_let_go(these: &[&Machine], others: &[&Machine]) -> bool {
     let counts_on = |machine: &Machine, other: &Machine| {
         let node = other.identity().node;

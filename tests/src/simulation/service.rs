@@ -1,5 +1,5 @@
-//! What nodes do for clients, and for each other's data: the failover machine's effects are carried out, replicas copy, clients
-//! write and read, and what they were promised is compared with what they find.
+//! The simulated data plane: applies the failover state machine's effects, replicates writes, runs clients and checks
+//! their reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,17 +20,17 @@ use super::promises::{Acked, Promises, Server};
 use super::rules::Line;
 use super::world::{What, World};
 
-/// A replica that hears nothing for so long connects anew.
+/// A replica reconnects after this long without a packet.
 const STALE_MS: u64 = 1_000;
-/// Between two attempts to connect, and between two words to a replica that has everything.
+/// The interval between connection attempts, and between keepalives to an up-to-date replica.
 const AGAIN_MS: u64 = 100;
 
-/// See the module.
+/// Data-plane state shared by all hosts.
 #[derive(Debug, Default)]
 pub(super) struct Service {
     pub(super) settings: Settings,
     pub(super) promises: Promises,
-    /// When the last packet of a pair arrives: streams keep their order.
+    /// The arrival time of the last packet between two hosts, which keeps streams ordered.
     pipes: BTreeMap<(usize, usize), u64>,
     writes: u64,
     links: u64,
@@ -39,14 +39,14 @@ pub(super) struct Service {
     pub(super) synced: BTreeSet<(usize, ShardId, u64)>,
     /// The node that served each shard last, and in which epoch.
     pub(super) last_servers: BTreeMap<ShardId, (NodeId, u64)>,
-    /// The longest transfer of a full resync while there is trouble.
+    /// The longest full resync transfer during the fault phase.
     pub(super) transfer_max_ms: usize,
-    /// Since when nothing goes from one host to another; from a host to itself: since when it is down.
+    /// Since when each directed link has been partitioned. `(host, host)` records since when that host has been down.
     pub(super) cut_since: BTreeMap<(usize, usize), u64>,
     pub(super) healed_at: u64,
-    /// Where an operator has forced somebody.
+    /// Shards in which an operator has forced a failover.
     pub(super) forced: BTreeSet<ShardId>,
-    /// Where a member has lost its files.
+    /// Shards in which a member has lost its files.
     pub(super) wiped: BTreeSet<ShardId>,
 }
 
@@ -74,9 +74,9 @@ impl Service {
     }
 }
 
-/// Around the failover machine.
+/// The failover state machine.
 impl World {
-    /// From now on nodes have data, and serve clients.
+    /// Gives every node a dataset and starts the clients.
     pub(super) fn serve_clients(&mut self, settings: Settings) -> Result<(), String> {
         self.service.settings = settings;
         for host in 0..self.len() {
@@ -95,7 +95,7 @@ impl World {
         Box::new(Keeper::new(clock, data))
     }
 
-    /// Operators set parameters.
+    /// Applies new settings on every host.
     pub(super) fn configure(&mut self, settings: Settings) {
         self.service.settings = settings;
         for host in 0..self.len() {
@@ -107,7 +107,7 @@ impl World {
         self.hosts[host].keeper.as_deref_mut()
     }
 
-    /// Something happens to the failover machine of a host; a broken rule is told at the next step.
+    /// Passes an event to a host's failover state machine. A violation is reported at the next step.
     pub(super) fn keep(&mut self, host: usize, event: Event) {
         if self.hosts[host].machine.is_none() {
             return;
@@ -119,7 +119,7 @@ impl World {
         }
     }
 
-    /// The machine of the host has news.
+    /// Propagates a change in a host's cluster state machine to its runtime.
     pub(super) fn changed(&mut self, host: usize) -> Result<(), String> {
         let (now, settings) = (self.now, self.service.settings);
         let of = &mut self.hosts[host];
@@ -149,7 +149,7 @@ impl World {
         (0..self.len()).find(|&host| self.name(host) == node)
     }
 
-    /// A message for the failover machine.
+    /// Delivers a message to the failover state machine.
     pub(super) fn hear(
         &mut self,
         host: usize,
@@ -179,7 +179,8 @@ impl World {
         Some((identity.cluster, identity.generation))
     }
 
-    /// One event after the other: what follows from an effect waits for the effects before.
+    /// Drains the failover inbox. Not reentrant: events caused by an effect wait until the remaining effects are
+    /// applied.
     fn run_keeper(&mut self, host: usize) -> Result<(), String> {
         let now = self.now;
         loop {
@@ -220,7 +221,7 @@ impl World {
         }
     }
 
-    /// It copies from nobody but its primary.
+    /// Drops the replication link unless it goes to the current primary.
     fn leave_others(&mut self, host: usize) {
         let keeper = self.hosts[host].keeper.as_ref();
         let primary = keeper.and_then(|keeper| keeper.followed());
@@ -288,14 +289,15 @@ impl World {
             }
             Effect::AcceptData => {}
             Effect::Answer { outcome, .. } => self.seen.done += u64::from(outcome.is_ok()),
-            // Replicas may copy from it before a client comes: what it has not, they need not have either.
+            // Check at once: replicas may sync before a client reads, and need not keep writes that the new primary
+            // lacks.
             Effect::Succeeded { .. } => return self.read(host).map(drop),
             Effect::Departed(_) => {}
         }
         Ok(())
     }
 
-    /// The machine hears of it, as `ConfigActor` tells it.
+    /// Forwards reachability changes to the cluster state machine, as `ConfigActor` does.
     fn tell_who_is_silent(&mut self, host: usize) -> Result<(), String> {
         let Some(keeper) = self.keeper(host) else {
             return Ok(());
@@ -314,7 +316,7 @@ impl World {
         Ok(())
     }
 
-    /// Some time has passed.
+    /// Runs a host's periodic work: failover tick, replication and clients.
     pub(super) fn look_after(&mut self, host: usize) -> Result<(), String> {
         let now = self.now;
         let Some(keeper) = self.keeper(host) else {
@@ -344,7 +346,7 @@ impl World {
     }
 }
 
-/// Streams.
+/// Replication.
 impl World {
     fn pass(&mut self, from: usize, to: usize, packet: Packet) {
         let is_isolated = |host: usize| {
@@ -366,7 +368,7 @@ impl World {
         self.at(delay, what);
     }
 
-    /// A replica connects to its primary.
+    /// Connects a replica to its primary if an attempt is due.
     fn copy(&mut self, host: usize) {
         let now = self.now;
         let Some(keeper) = self.keeper(host) else {
@@ -399,7 +401,7 @@ impl World {
         }
     }
 
-    /// A primary tells its replicas what it has.
+    /// Sends a primary's log to its replicas.
     fn stream(&mut self, host: usize) {
         let now = self.now;
         let Some(keeper) = self.keeper(host).filter(|keeper| keeper.leads) else {
@@ -509,7 +511,7 @@ impl World {
 
 /// Clients.
 impl World {
-    /// Somebody reads what was written; the shard, if there is one that is served here.
+    /// Simulates a client read and checks it. Returns the shard that the host serves, if any.
     fn read(&mut self, host: usize) -> Result<Option<ShardId>, String> {
         let (now, line, node) = (self.now, self.line_of(host), self.name(host));
         let Some(keeper) = self.hosts[host].keeper.as_deref_mut() else {
@@ -533,7 +535,7 @@ impl World {
         Ok(Some(shard))
     }
 
-    /// Somebody reads, and writes.
+    /// Simulates a client read, usually followed by a write.
     fn serve(&mut self, host: usize) -> Result<(), String> {
         let (now, least) = (self.now, self.service.settings.min_insync);
         let (Some(shard), Some(keeper)) =
@@ -549,7 +551,7 @@ impl World {
         self.check_heard(host)
     }
 
-    /// Who copies from a host, by both ends of the link: one end may not know yet that there is none any more.
+    /// Returns the replicas for which both ends consider the link up, since one end may not have noticed a disconnect.
     fn copiers_of(&self, host: usize) -> BTreeSet<usize> {
         let keeper = |host: usize| self.hosts[host].keeper.as_deref();
         let copiers = keeper(host)
@@ -566,7 +568,7 @@ impl World {
             .collect()
     }
 
-    /// Clients hear what is safe by now.
+    /// Records the writes that can now be acknowledged.
     fn acknowledge(&mut self, host: usize) {
         let (now, line) = (self.now, self.line_of(host));
         let Some(keeper) = self.hosts[host].keeper.as_deref_mut() else {
@@ -576,7 +578,7 @@ impl World {
             return;
         };
         let mode = keeper.shard(id).map(|shard| shard.ack_mode);
-        // As soon as operators want less, less is promised.
+        // The durability guarantee ends as soon as the operator configures async mode.
         let is_wanted = self.service.settings.ack_mode == AckMode::Durable;
         let is_durable = mode == Some(AckMode::Durable) && is_wanted;
         let acknowledged = keeper.data.acknowledge();

@@ -1,5 +1,4 @@
-//! Who follows a primary where nothing may be lost that was acknowledged: only who is in sync by the log, unless it was told to
-//! take over.
+//! Checks that in durable mode only members of the committed in-sync set are promoted, except by TAKEOVER.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,19 +8,18 @@ use almandine_storage::Rng;
 
 use super::rules::Line;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Succession {
-    /// Each shard with slots at each revision of those who are in sync.
+    /// Each shard with slots, at each revision of its in-sync set.
     known: BTreeMap<(Line, ShardId, u64), Place>,
-    /// Who was ever told to take over.
+    /// Nodes that have ever been sent a TAKEOVER.
     forced: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
 struct Place {
     primary: NodeId,
-    /// Everybody who may follow; none = anybody.
+    /// The nodes that may be promoted, or `None` if any may.
     heirs: Option<BTreeSet<NodeId>>,
 }
 
@@ -49,7 +47,7 @@ impl Succession {
         Ok(())
     }
 
-    /// From the revision before to this one, if both were seen.
+    /// Checks the transition to `revision`, if it and its predecessor were both observed.
     fn check_step(&self, line: Line, id: ShardId, revision: u64) -> Result<(), String> {
         let before = revision.checked_sub(1);
         let before = before.and_then(|before| self.known.get(&(line, id, before)));
@@ -71,7 +69,7 @@ impl Succession {
     }
 }
 
-/// What somebody may want of the shard of a node, now or too late.
+/// Returns a random promotion or in-sync set change for `node`'s shard. It may be stale by the time it commits.
 pub(super) fn wish(dice: &mut Rng, topology: &Topology, node: NodeId) -> Option<Change> {
     let shard = topology.role(node)?.shard()?;
     let led = topology.shards().get(&shard)?;

@@ -1,5 +1,4 @@
-//! What goes wrong in a world: processes are killed or stand still, links are cut, disks and networks are slow, operators
-//! force what they want.
+//! Fault injection: crashes, freezes, partitions, slow disks and networks, and forced failovers.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +9,11 @@ use almandine_cluster::topology::{Change, Role};
 
 use super::world::{What, World, address};
 
-/// A frame takes no longer, however rough it is.
+/// The longest frame delay on a degraded network.
 const ROUGH_MS: u64 = 3_000;
-/// What a proposal may take.
+/// The longest time that a proposal can stay pending.
 const PROPOSAL_MS: u64 = 11_000;
-/// What a failover by force may take.
+/// The longest time that a forced failover can take.
 const FORCE_MS: u64 = 7_000;
 
 impl World {
@@ -36,7 +35,7 @@ impl World {
         }
     }
 
-    /// The forced failover reaches the machine.
+    /// Passes a forced failover to the cluster state machine.
     pub(super) fn pass_force(
         &mut self,
         host: usize,
@@ -59,7 +58,7 @@ impl World {
         );
     }
 
-    /// The process is killed, and started again later. What the disk was told last may be there or not.
+    /// Kills the process and restarts it after `pause`. A disk write in flight may or may not persist.
     pub(super) fn crash(&mut self, host: usize, pause: u64) {
         if self.hosts[host].machine.take().is_none() {
             return;
@@ -79,7 +78,7 @@ impl World {
             if let Some(What::Durable(_, _, number, mut writes, are_independent)) =
                 order.and_then(|order| self.what.remove(&order))
             {
-                // All of them, or all but one.
+                // Of independent writes, any one may be lost.
                 let missing = number as usize % (writes.len() + 1);
                 if are_independent && missing < writes.len() {
                     writes.remove(missing);
@@ -113,12 +112,12 @@ impl World {
         self.restart_keeper(host)
     }
 
-    /// Nothing that `from` says reaches `to` for a while.
+    /// Drops all traffic from `from` to `to` for `time`.
     pub(super) fn cut(&mut self, from: usize, to: usize, time: u64) {
         self.cut_all(vec![(from, to)], time);
     }
 
-    /// Nobody hears `host`, and it hears nobody, for a while.
+    /// Drops all traffic to and from `host` for `time`.
     pub(super) fn isolate(&mut self, host: usize, time: u64) {
         let pairs = (0..self.len()).flat_map(|other| [(host, other), (other, host)]);
         self.cut_all(pairs.collect(), time);
@@ -137,7 +136,7 @@ impl World {
         self.at(time, What::Mend(pairs));
     }
 
-    /// What is between two hosts closes their link, or lets them make another.
+    /// Notifies both hosts that their link went up or down.
     fn link(&mut self, one: usize, other: usize, is_up: bool) {
         for (at, to) in [(one, other), (other, one)] {
             let node = self.name(to);
@@ -164,24 +163,24 @@ impl World {
         }
     }
 
-    /// Losses, copies, delays and slow disks for a while.
+    /// Increases frame loss, duplication and delay, and slows the disks, for `time`.
     pub(super) fn make_rough(&mut self, time: u64) {
         self.is_rough = true;
         for host in 0..self.len() {
-            // What is on its way then may take so long.
+            // Frames sent at the end of that period can still be delayed this long.
             self.note_trouble(host, time + ROUGH_MS);
         }
         self.at(time, What::Smooth);
     }
 
-    /// From now on nothing goes wrong any more. Pauses and cuts end in their time.
+    /// Ends the fault phase. Current freezes and partitions expire as scheduled.
     pub(super) fn heal(&mut self) {
         self.is_rough = false;
         self.is_peace = true;
         self.service.healed(self.now);
     }
 
-    /// The process stands still for a while, and its clock does not.
+    /// Suspends the process for `time` while its clock keeps running.
     pub(super) fn freeze(&mut self, host: usize, time: u64) {
         if self.hosts[host].machine.is_some() {
             self.note_trouble(host, time);
@@ -191,7 +190,7 @@ impl World {
         }
     }
 
-    /// How long what happens to a host waits for it to move again.
+    /// Returns how long `event` must be postponed because its host is frozen.
     pub(super) fn stands_still(&self, what: &What) -> Option<u64> {
         let host = match what {
             What::Tick(host, _) | What::Arrive(host, _) | What::Durable(host, ..) => *host,
@@ -203,16 +202,16 @@ impl World {
     }
 }
 
-/// What others notice of it.
+/// Fault bookkeeping, and the effects of faults on peers.
 impl World {
-    /// From now on something is wrong with a host for a while.
+    /// Records a fault on `host` that starts now and lasts for `time`.
     pub(super) fn note_trouble(&mut self, host: usize, time: u64) {
         let (from, to) = (self.now, self.now + time);
         self.service.promises.note_trouble(host, from, to);
     }
 
-    /// A log without a leader may take so long to decide what was proposed that the primary goes on before; where it need not
-    /// wait for its replicas, what it acknowledges then is lost.
+    /// Records a self-promotion as a fault. Without a Raft leader it may commit after the old primary has resumed
+    /// writes, which async mode then loses.
     pub(super) fn note_proposal(&mut self, host: usize, change: &Change) {
         if let Change::Promote { candidate, .. } = change
             && *candidate == self.name(host)
@@ -227,10 +226,10 @@ impl World {
         self.note_trouble(pair.1, time);
     }
 
-    /// An operator forces a host.
+    /// Records an operator's forced failover.
     fn note_force(&mut self, host: usize, is_takeover: bool) {
         self.note_trouble(host, FORCE_MS);
-        // Which shard it is in it may not know any more, or not yet.
+        // The host's view of its shard may be stale, so include all shards.
         let keepers = self.hosts.iter().filter_map(|of| of.keeper.as_ref());
         let shards = keepers.filter_map(|keeper| keeper.role()?.shard());
         let shards: BTreeSet<ShardId> = shards.collect();
@@ -240,15 +239,16 @@ impl World {
         self.service.forced.extend(shards);
     }
 
-    /// A primary that acts hears that another leads. Where that was forced, its replicas leave it with what they have: what it
-    /// has acknowledged right before may be nowhere else.
+    /// Records that a serving primary was demoted. After a forced failover its replicas leave at once, so its last
+    /// acknowledged writes may be lost.
     pub(super) fn note_deposed(&mut self, host: usize, shard: ShardId) {
         if self.service.forced.contains(&shard) {
             self.note_trouble(host, 0);
         }
     }
 
-    /// Whether an operator may force it: of two nodes only one that has its data, for nobody would replace it then.
+    /// Returns whether an operator may force this host's promotion. With two nodes it must have its data, since no
+    /// automatic failover could replace it.
     pub(super) fn may_be_forced(&self, host: usize) -> bool {
         let keeper = self.hosts[host].keeper.as_ref();
         // FORCE trusts the files of a replica, which an operator must not do after a power loss.
@@ -257,14 +257,14 @@ impl World {
         })
     }
 
-    /// Whether it acts for a shard at present.
+    /// Returns whether the host currently serves a shard as primary.
     pub(super) fn acts(&self, host: usize) -> bool {
         let of = &self.hosts[host];
         let keeper = of.keeper.as_ref().filter(|_| of.machine.is_some());
         keeper.is_some_and(|keeper| keeper.acts(self.now).is_some())
     }
 
-    /// A process ends: others may notice at once.
+    /// Closes a crashed process's connections. Peers may or may not notice at once.
     pub(super) fn lose_links(&mut self, host: usize, pause: u64) {
         self.note_trouble(host, pause);
         self.service
@@ -286,7 +286,7 @@ impl World {
                     self.tell(other, Event::LinkLost { node });
                 }
             }
-            // The host of the process still answers: it refuses.
+            // The host is still up and refuses connections, which shows that the process has exited.
             let is_asked = !is_late && !self.cuts.contains_key(&(other, host));
             if is_asked && self.dice.below(4) > 0 {
                 self.keep(other, failover::Event::ProcessEnded { node });
@@ -295,7 +295,7 @@ impl World {
         }
     }
 
-    /// The process is there again.
+    /// Restarts a host's runtime and notifies its peers.
     pub(super) fn restart_keeper(&mut self, host: usize) -> Result<(), String> {
         self.service.cut_since.remove(&(host, host));
         let reads = match self.dice.below(4) {
@@ -318,7 +318,7 @@ impl World {
         self.changed(host)
     }
 
-    /// Whether a host leads a shard or may follow who does, whatever view of it is the right one.
+    /// Returns whether the host is the shard's primary or eligible for promotion in every node's view.
     fn may_lead(&self, host: usize, shard: ShardId) -> bool {
         let node = self.name(host);
         let keepers = self.hosts.iter().filter_map(|of| of.keeper.as_ref());
@@ -334,7 +334,7 @@ impl World {
             let Some(keeper) = of.keeper.as_ref().filter(|_| of.machine.is_some()) else {
                 return false;
             };
-            // A node that is joining a group still reports on a shard of its own, under the same ID.
+            // A node that is joining a group still reports on its initial shard, which has the same ID.
             let mut syncs = self
                 .service
                 .synced
@@ -353,7 +353,7 @@ impl World {
         (is_sound && (0..self.len()).any(is_spare)).then_some(shard)
     }
 
-    /// The process is killed and its data files are gone, if the shard can spare them.
+    /// Kills the process and deletes its data files, if the shard has another complete copy.
     pub(super) fn wipe(&mut self, host: usize, pause: u64) {
         let Some(shard) = self.shard_with_spare(host) else {
             return;
@@ -366,7 +366,7 @@ impl World {
         }
     }
 
-    /// The host loses power, and with it the end of its AOF, if the shard can spare that.
+    /// Simulates a power loss that truncates the AOF, if the shard has another complete copy.
     pub(super) fn lose_tail(&mut self, host: usize, pause: u64) {
         let Some(shard) = self.shard_with_spare(host) else {
             return;

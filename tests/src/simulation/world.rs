@@ -1,4 +1,4 @@
-//! Time, machines, disks and the network between them. What goes wrong with them is in trouble.rs.
+//! The simulator's event loop, hosts, disks and network. Faults are injected by `faults.rs`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -18,37 +18,36 @@ use super::keeper::Keeper;
 use super::rules::Rules;
 use super::service::Service;
 
-/// One machine with what belongs to it.
+/// A simulated host: a cluster state machine and its disk.
 pub(super) struct Host {
     /// The node ID that it has, or had when it stopped.
     pub(super) name: NodeId,
     pub(super) machine: Option<Machine>,
     pub(super) disk: Records,
-    /// Counts the starts: what was meant for an earlier one is lost.
+    /// Incremented on each crash, which invalidates events for the previous process.
     pub(super) life: u64,
     frames: u64,
-    /// Whether the disk has something to write.
+    /// Whether a disk write is in flight.
     pub(super) is_writing: bool,
-    /// The process stands still until then.
     pub(super) frozen_until: u64,
-    /// What else belongs to a node, in a world with data.
+    /// Present in schedules in which nodes hold data.
     pub(super) keeper: Option<Box<Keeper>>,
 }
 
-/// What happens at a moment.
+/// A scheduled event.
 pub(super) enum What {
     Tick(usize, u64),
     Arrive(usize, Frame),
-    /// Something about data, for this life of a host, from this life of another.
+    /// A replication packet, with its receiver and sender as `(host, incarnation)`.
     Flow((usize, u64), (usize, u64), Packet),
-    /// The disk has written: host, its life, the number of the writes, these, and whether they are independent.
+    /// A disk write completes: host, incarnation, batch number, writes, and whether they are independent.
     Durable(usize, u64, u64, Vec<Write>, bool),
     Start(usize),
     Mend(Vec<(usize, usize)>),
     Smooth,
 }
 
-/// See the module.
+/// The complete state of a simulation.
 pub(super) struct World {
     pub(super) now: u64,
     order: u64,
@@ -56,7 +55,7 @@ pub(super) struct World {
     pub(super) what: BTreeMap<u64, What>,
     pub(super) hosts: Vec<Host>,
     pub(super) dice: Rng,
-    /// From whom to whom nothing arrives, and how often that was said.
+    /// The number of active partitions on each directed link.
     pub(super) cuts: BTreeMap<(usize, usize), usize>,
     pub(super) is_rough: bool,
     pub(super) is_peace: bool,
@@ -69,7 +68,7 @@ pub(super) struct World {
     pub(super) seen: Seen,
 }
 
-/// What a machine tells of itself is what it will be if it dies now.
+/// Checks that the generation that the state machine reports would survive a crash.
 fn check_disk(disk: &Records, address: Address, machine: &Machine) -> Result<(), String> {
     let durable = Machine::recover(disk, address, 0).map_err(|damaged| damaged.to_string())?;
     let line = |machine: &Machine| {
@@ -82,7 +81,7 @@ fn check_disk(disk: &Records, address: Address, machine: &Machine) -> Result<(),
     }
 }
 
-/// Whether an event is a message of the consensus of another line.
+/// Returns whether `event` is a Raft message from another cluster or generation.
 fn is_strange(machine: &Machine, event: &Event) -> bool {
     let Event::Received { frame, .. } = event else {
         return false;
@@ -169,7 +168,7 @@ impl World {
         self.what
             .retain(|_, what| !matches!(what, What::Start(of) if *of == host));
         self.rules.forget(host);
-        // A founder's first records are written before it counts as founded.
+        // A new node's initial records are persisted before it starts.
         self.found(host, effects);
         let first = self.dice.below(TICK_MS as usize) as u64;
         self.at(first, What::Tick(host, life));
@@ -203,12 +202,12 @@ impl World {
         }
     }
 
-    /// From now on the frames that arrive are kept.
+    /// Starts recording delivered frames.
     pub(super) fn record(&mut self) {
         self.recorded = Some(Vec::new());
     }
 
-    /// Those frames, encoded.
+    /// Returns the recorded frames, encoded.
     pub(super) fn recorded(&self) -> &[Vec<u8>] {
         self.recorded.as_deref().unwrap_or_default()
     }
@@ -256,7 +255,7 @@ impl World {
         Ok(())
     }
 
-    /// The next thing happens.
+    /// Runs the next scheduled event.
     pub(super) fn step(&mut self) -> Result<(), String> {
         let Some(Reverse((at, order))) = self.queue.pop() else {
             return Err("nothing happens any more".to_owned());
@@ -337,7 +336,7 @@ impl World {
     }
 
     pub(super) fn tell(&mut self, host: usize, event: Event) {
-        // A broken rule is remembered, and told at the next step.
+        // A violation is stored and reported at the next step.
         let outcome = self.event(host, event);
         self.rules.remember(outcome);
     }
@@ -355,7 +354,7 @@ impl World {
             return Ok(());
         };
         self.seen.events += 1;
-        // While the disk writes, what it will do with an event is not known yet.
+        // During a disk write, it is not yet known whether the event will be dropped.
         let is_strange = !*is_writing && is_strange(machine, &event);
         let dropped = machine.dropped();
         let effects = machine.handle(event);
@@ -379,7 +378,7 @@ impl World {
         }
     }
 
-    /// The client of a host goes on with its slot.
+    /// Sends a register's next request through `host`.
     pub(super) fn use_register(&mut self, host: usize) {
         let client = self.client();
         let Some(machine) = &self.hosts[host].machine else {
@@ -390,7 +389,7 @@ impl World {
         }
     }
 
-    /// A failover is decided for an epoch that has passed.
+    /// Proposes a promotion for an outdated epoch.
     pub(super) fn propose_late_promotion(&mut self, host: usize) {
         let client = self.client();
         let Some(machine) = &self.hosts[host].machine else {
@@ -470,7 +469,7 @@ impl World {
         self.tell(host, Event::Propose { client, order });
     }
 
-    /// All members of a cluster see the same one.
+    /// Checks that all hosts are up, have converged and serve their shards.
     pub(super) fn must_agree(&self) -> Result<(), String> {
         let mut machines = Vec::new();
         for (host, of) in self.hosts.iter().enumerate() {

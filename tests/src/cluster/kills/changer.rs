@@ -1,4 +1,4 @@
-//! One client that changes the topology, and what may have come of it.
+//! A client that changes the topology and tracks the possible outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,25 +10,24 @@ use almandine_storage::Rng;
 use crate::cluster::topology::Topology;
 use crate::resp::{Client, Value};
 
-/// Slots of one client: few, so that they move again and again.
+/// Slots per client; few, so that each moves repeatedly.
 const SLOTS: usize = 8;
-/// How long an answer is waited for before its outcome counts as unknown.
+/// Time after which a request's outcome counts as unknown.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A node.
+/// A node that receives changes.
 #[derive(Debug, Clone)]
 pub(super) struct Place {
     pub(super) address: SocketAddr,
     pub(super) name: String,
-    /// Whether it led its shard before.
+    /// Whether it was a primary at the start of the round.
     pub(super) is_primary: bool,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Changer {
     slots: Vec<usize>,
-    /// Who may own each slot; nobody is named before the first change.
+    /// The possible owners of each slot that has been moved.
     owners: BTreeMap<usize, Owners>,
     epoch: u64,
 }
@@ -36,7 +35,7 @@ pub(super) struct Changer {
 #[derive(Debug, Default)]
 struct Owners {
     acknowledged: Option<String>,
-    /// Asked for since, with an outcome that nobody has heard.
+    /// Requested owners whose outcome is unknown.
     unheard: BTreeSet<String>,
 }
 
@@ -51,12 +50,12 @@ impl Changer {
         }
     }
 
-    /// The highest epoch that was acknowledged.
+    /// Returns the highest acknowledged epoch.
     pub(super) fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Changes one thing after the other until it is over and nobody answers at once any more.
+    /// Makes random changes until `stop` is set.
     pub(super) fn change(
         &mut self,
         places: &[Place],
@@ -100,7 +99,7 @@ impl Changer {
         let answer = ask(at, &format!("CLUSTER SETSLOT {slot} NODE {owner}"));
         let text = answer.and_then(|answer| answer.text());
         if text.as_deref() == Some("OK") {
-            // What nobody has heard of may still be under way and come later; what is acknowledged has come.
+            // Keep the unacknowledged requests: they may still be in flight and commit later.
             owners.acknowledged = Some(owner.to_owned());
             return Ok(true);
         }
@@ -108,13 +107,14 @@ impl Changer {
         text.map_or(Ok(false), |text| refused(&text))
     }
 
-    /// Each slot is where it was put last, or where somebody wanted it since. Returns how many of the latter.
+    /// Checks that each slot has its last acknowledged owner or an unacknowledged one. Returns the number of the
+    /// latter.
     pub(super) fn compare(
         &mut self,
         topology: &Topology,
         found: &BTreeMap<usize, &String>,
     ) -> Result<u64, String> {
-        // Who has led may follow now: its shard has the slot.
+        // After a failover, the slot belongs to the shard's new primary.
         let leads_for = |owner: &String, name: &String| {
             let place = topology.nodes.get(name);
             let primary = place.and_then(|place| place.primary.as_ref());
@@ -125,7 +125,7 @@ impl Changer {
             let owner = found[slot];
             let acknowledged = owners.acknowledged.as_ref();
             let is_acknowledged = acknowledged.is_some_and(|name| leads_for(owner, name));
-            // Before the first acknowledgement it may be where it was from the beginning.
+            // Until the first acknowledgement, the slot may still have its initial owner.
             let may_be =
                 acknowledged.is_none() || owners.unheard.iter().any(|name| leads_for(owner, name));
             if !is_acknowledged && !may_be {
@@ -139,14 +139,14 @@ impl Changer {
     }
 }
 
-/// The answer; none if the node is gone or does not answer in time.
+/// Returns the reply, or `None` if the node is down or times out.
 fn ask(place: &Place, line: &str) -> Option<Value> {
     let mut client = Client::connect(place.address).ok()?;
     client.timeout(PATIENCE);
     client.line(line).ok()
 }
 
-/// Where there is no majority, or a node has just started, a change is refused: that is no loss.
+/// Accepts the errors that are expected without a quorum or right after a restart.
 fn refused(text: &str) -> Result<bool, String> {
     let may_be = [
         "LOADING ",

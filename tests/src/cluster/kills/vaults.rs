@@ -1,4 +1,4 @@
-//! What a dead node has on its disk.
+//! Reads the metadata store of a stopped node.
 
 use std::path::Path;
 
@@ -9,11 +9,11 @@ use almandine_storage::vault::Vault;
 
 /// The record with the term, the vote and the commit index.
 const HARD: &[u8] = b"h";
-/// The fields of that record.
+/// Protobuf field numbers in the hard state.
 const TERM: u64 = 1;
 const VOTE: u64 = 2;
 
-/// What must not go back.
+/// Persisted values that must never regress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Kept {
     generation: Generation,
@@ -23,7 +23,7 @@ pub(super) struct Kept {
     epoch: u64,
 }
 
-/// Opens the vault as the node will do, and reads it as the node will do.
+/// Opens and recovers the metadata store as the node would.
 pub(super) fn look(dir: &Path) -> Result<Kept, String> {
     let vault = Vault::open(dir).map_err(|error| error.to_string())?;
     let records = vault.load().map_err(|error| error.to_string())?;
@@ -47,11 +47,11 @@ pub(super) fn look(dir: &Path) -> Result<Kept, String> {
 }
 
 impl Kept {
-    /// Whether a node may have this after it had `before`.
+    /// Checks that this state is a valid successor of `before`.
     pub(super) fn follows(&self, before: &Kept) -> Result<(), String> {
         let is_later = (self.generation, self.term) >= (before.generation, before.term);
         let is_same_term = (self.generation, self.term) == (before.generation, before.term);
-        // Who has not voted in a term may still do so; who has must not vote again.
+        // A node may cast its first vote in a term but must never change it.
         let has_voted_twice = is_same_term && before.vote != 0 && self.vote != before.vote;
         let is_behind = self.generation == before.generation && self.committed < before.committed;
         match is_later && !has_voted_twice && !is_behind && self.epoch >= before.epoch {
@@ -65,7 +65,7 @@ fn term_and_vote(records: &Records) -> Result<(u64, u64), String> {
     let mut bytes = records.get(HARD).ok_or("no term and no vote")?.as_slice();
     let (mut term, mut vote) = (0, 0);
     while !bytes.is_empty() {
-        // Numbers only: the kind of each field is 0.
+        // All fields are varints (wire type 0).
         let (tag, number) = (varint(&mut bytes)?, varint(&mut bytes)?);
         match (tag >> 3, tag & 7) {
             (TERM, 0) => term = number,

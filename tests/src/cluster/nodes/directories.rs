@@ -1,4 +1,4 @@
-//! What operators and power failures do to the directories of nodes.
+//! Simulates the effects of operator actions and power loss on node directories.
 
 use std::fs::{self, File};
 use std::io;
@@ -27,10 +27,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Cuts `bytes` off the newest AOF increment of a killed node, but at most half of that file. Returns how many were cut.
+    /// Truncates the newest incremental AOF of a stopped node by `bytes`, but by at most half. Returns the bytes
+    /// removed.
     ///
     /// # Errors
-    /// The node has no AOF, or it cannot be changed.
+    /// Fails if the node has no AOF or it cannot be truncated.
     pub fn truncate_aof(&self, number: usize, bytes: u64) -> io::Result<u64> {
         let dir = self.dir(number).path("appendonlydir");
         let mut increments = Vec::new();

@@ -1,4 +1,4 @@
-//! Differences about arrays.
+//! Accepted differences in array commands.
 
 use super::{Tolerated, Value};
 

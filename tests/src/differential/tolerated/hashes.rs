@@ -1,4 +1,4 @@
-//! Differences about hashes.
+//! Accepted differences in hash commands.
 
 use super::{ANY_REDIS, Tolerated, is_encoding};
 

@@ -2,12 +2,12 @@
 
 use crate::resp::Value;
 
-/// Whether the replies have the same form, and texts in it are the same, or numbers that 17 decimals do not part.
+/// Returns whether the replies are equal, comparing numeric strings to 17 decimals.
 pub(super) fn is_near(ours: &Value, theirs: &Value) -> bool {
     agree(ours, theirs, |a, b| (a - b).abs() < 1e-17)
 }
 
-/// Whether the replies have the same form, and texts in it are the same or the same number.
+/// Returns whether the replies are equal, comparing numeric strings by value.
 pub(super) fn is_same_number(ours: &Value, theirs: &Value) -> bool {
     agree(ours, theirs, |a, b| a == b)
 }

@@ -51,7 +51,7 @@ pub enum Action {
     Replace,
     /// A replica is added; the primary may be killed as it joins.
     AddReplica,
-    /// A primary restarts without the end of its AOF.
+    /// A primary restarts with a truncated AOF.
     LoseTail,
     /// A copy of a node's directory is started next to the node.
     Clone,

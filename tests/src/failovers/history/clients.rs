@@ -18,7 +18,7 @@ use crate::resp::{Client, ClientError, Value};
 pub(super) const CLIENTS: usize = REPLY_TIMEOUTS_MS.len();
 /// By client: some give up on a silent node at once, others outlast `ack-timeout` and a pause of the node.
 const REPLY_TIMEOUTS_MS: [u64; 4] = [300, 300, 1500, 5000];
-/// This client only reads, so that no write of its own ever holds it up.
+/// This client only reads, so it is never blocked by a pending write.
 const READER: usize = CLIENTS - 1;
 const ROLE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The longest pause between two requests of a client.
@@ -26,7 +26,7 @@ const THINK_MAX_MS: usize = 50;
 /// Pairs of keys in each shard.
 const PAIRS: usize = 2;
 
-/// Lets time pass: between the requests of a client, between two polls, or while a fault lasts.
+/// Sleeps between requests, between polls, or for the duration of a fault.
 pub(super) fn pause(time: Duration) {
     std::thread::sleep(time);
 }

@@ -75,7 +75,7 @@ impl Deployment {
             ack_mode: plan.ack_mode,
             breaks_links: true,
             args: ARGS,
-            // Nodes have every reason to complain here. One that crashes fails the recovery.
+            // Warnings are expected here. A crash is still caught, because recovery fails.
             announced: &["WARN", "ERROR"],
             ..Cast::default()
         })?;
@@ -99,7 +99,7 @@ impl Deployment {
         &mut self.stage.cluster
     }
 
-    /// Whether the deployment has room for `action`.
+    /// Returns whether `action` stays within the limit on added replicas.
     pub(super) fn allows(&self, action: Action) -> bool {
         action != Action::AddReplica || self.joined < ADDED_MAX
     }

@@ -63,7 +63,7 @@ pub(super) struct Operation {
     pub(super) token: String,
     /// Microseconds since the start of the round, taken before the request was sent.
     pub(super) call_us: u64,
-    /// The same, taken after the outcome was known.
+    /// Microseconds since the start of the round, taken after the outcome was known.
     pub(super) return_us: u64,
     pub(super) outcome: Outcome,
 }

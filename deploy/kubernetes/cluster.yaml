@@ -1,5 +1,5 @@
-# A cluster of three primaries with a replica each, for clients that speak the cluster protocol. docs/containers.md tells what to
-# change. Make its secret first:
+# A cluster of three primaries with one replica each, for cluster-aware clients. See docs/containers.md for the settings to
+# adapt. Create the Secret first:
 #   kubectl create secret generic almandine-cluster --from-literal=password=... --from-literal=cluster-secret=...
 apiVersion: v1
 kind: Service
@@ -15,7 +15,7 @@ spec:
     - {name: redis, port: 6379}
     - {name: nodes, port: 16379}
 ---
-# Where clients begin: any node that is ready tells them of the others.
+# Entry point for clients, which discover the topology from any ready node.
 apiVersion: v1
 kind: Service
 metadata:
@@ -26,7 +26,7 @@ spec:
   ports:
     - {name: redis, port: 6379}
 ---
-# Drains of machines take one node at a time.
+# Host drains evict at most one pod at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -44,9 +44,9 @@ metadata:
 spec:
   serviceName: almandine-cluster-nodes
   replicas: 6
-  # All start at once: after a power cut no node is ready before most are there.
+  # Start all pods at once: after a full outage, no node becomes ready until there is a quorum.
   podManagementPolicy: Parallel
-  # A replica that has just come back is in sync again before the next node goes.
+  # Gives a restarted replica time to get back in sync before the next pod is replaced.
   minReadySeconds: 5
   selector:
     matchLabels: {app.kubernetes.io/name: almandine-cluster}
@@ -56,7 +56,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A node that is told to end hands over, which takes moments, and writes down what it has.
+      # Time for the switchover and the final flush to disk after SIGTERM.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -75,7 +75,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine-cluster}
       containers:
         - name: almandine
-          # The image that deploy/Containerfile makes, in your registry.
+          # Build this image from deploy/Containerfile and push it to your registry.
           image: almandine:latest
           imagePullPolicy: IfNotPresent
           args:
@@ -94,7 +94,7 @@ spec:
             - almandine-cluster-5.almandine-cluster-nodes:6379
             - --appendonly
             - "yes"
-            # The append-only file has everything: no snapshots, at the end neither.
+            # The AOF holds all data, so disable RDB snapshots, including the one at shutdown.
             - --save
             - ""
             - --ack-mode
@@ -110,7 +110,7 @@ spec:
               valueFrom: {secretKeyRef: {name: almandine-cluster, key: password}}
             - name: ALMANDINE_CLUSTER_SECRET
               valueFrom: {secretKeyRef: {name: almandine-cluster, key: cluster-secret}}
-            # Data may take what is requested below; the rest up to the limit is for buffers and copies.
+            # maxmemory is the memory request below; the headroom up to the limit is for buffers and full resyncs.
             - name: ALMANDINE_MAXMEMORY
               valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
           ports:
@@ -127,7 +127,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           lifecycle:
-            # The node goes on as before until clients are sent elsewhere.
+            # Keep serving until the pod has been removed from the Service endpoints.
             preStop: {sleep: {seconds: 3}}
           resources:
             requests: {cpu: 500m, memory: 1Gi}

@@ -1,5 +1,5 @@
-# A replication group: one primary and two replicas, one of which takes its place when it goes. docs/containers.md tells how clients
-# find the primary, and what to change. Make its secret first:
+# A replication group: one primary and two replicas, with automatic failover. See docs/containers.md for how clients
+# find the primary and which settings to adapt. Create the Secret first:
 #   kubectl create secret generic almandine --from-literal=password=... --from-literal=cluster-secret=...
 apiVersion: v1
 kind: Service
@@ -15,7 +15,7 @@ spec:
     - {name: redis, port: 6379}
     - {name: nodes, port: 16379}
 ---
-# Any node that is ready: reads, and the way to the primary.
+# Routes to any ready node, for reads and for discovering the primary.
 apiVersion: v1
 kind: Service
 metadata:
@@ -27,7 +27,7 @@ spec:
     - {name: redis, port: 6379}
     - {name: sentinel, port: 26379}
 ---
-# Drains of machines take one node at a time.
+# Host drains evict at most one pod at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -45,9 +45,9 @@ metadata:
 spec:
   serviceName: almandine-nodes
   replicas: 3
-  # All start at once: after a power cut no node is ready before most are there.
+  # Start all pods at once: after a full outage, no node becomes ready until there is a quorum.
   podManagementPolicy: Parallel
-  # A replica that has just come back is in sync again before the next node goes.
+  # Gives a restarted replica time to get back in sync before the next pod is replaced.
   minReadySeconds: 5
   selector:
     matchLabels: {app.kubernetes.io/name: almandine}
@@ -57,7 +57,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A node that is told to end hands over, which takes moments, and writes down what it has.
+      # Time for the switchover and the final flush to disk after SIGTERM.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -76,7 +76,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: almandine}
       containers:
         - name: almandine
-          # The image that deploy/Containerfile makes, in your registry.
+          # Build this image from deploy/Containerfile and push it to your registry.
           image: almandine:latest
           imagePullPolicy: IfNotPresent
           args:
@@ -88,7 +88,7 @@ spec:
             - almandine-2.almandine-nodes:6379
             - --appendonly
             - "yes"
-            # The append-only file has everything: no snapshots, at the end neither.
+            # The AOF holds all data, so disable RDB snapshots, including the one at shutdown.
             - --save
             - ""
             - --ack-mode
@@ -108,7 +108,7 @@ spec:
               valueFrom: {secretKeyRef: {name: almandine, key: password}}
             - name: ALMANDINE_CLUSTER_SECRET
               valueFrom: {secretKeyRef: {name: almandine, key: cluster-secret}}
-            # Data may take what is requested below; the rest up to the limit is for buffers and copies.
+            # maxmemory is the memory request below; the headroom up to the limit is for buffers and full resyncs.
             - name: ALMANDINE_MAXMEMORY
               valueFrom: {resourceFieldRef: {containerName: almandine, resource: requests.memory}}
           ports:
@@ -126,7 +126,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           lifecycle:
-            # The node goes on as before until clients are sent elsewhere.
+            # Keep serving until the pod has been removed from the Service endpoints.
             preStop: {sleep: {seconds: 3}}
           resources:
             requests: {cpu: 500m, memory: 1Gi}

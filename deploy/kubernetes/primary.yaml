@@ -1,5 +1,5 @@
-# The primary of group.yaml behind one address, for clients that know nothing of replicas: HAProxy asks each node whether it leads.
-# Clients find it at almandine-primary:6379.
+# A stable address for the primary of group.yaml, for clients without failover support. HAProxy polls /primary on each node.
+# Clients connect to almandine-primary:6379.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -24,7 +24,7 @@ data:
     listen primary
       bind :6379
       option httpchk GET /primary
-      # Clients of a node that leads no more connect again.
+      # Close the connections to a demoted primary, so that its clients reconnect.
       default-server check port 9121 inter 250ms fall 1 rise 1 on-marked-down shutdown-sessions resolvers pods resolve-prefer ipv4 init-addr none
       server almandine-0 "almandine-0.almandine-nodes.${NAMESPACE}.svc.cluster.local:6379"
       server almandine-1 "almandine-1.almandine-nodes.${NAMESPACE}.svc.cluster.local:6379"

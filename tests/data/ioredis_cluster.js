@@ -1,4 +1,4 @@
-// Uses a cluster as programs written with ioredis do, with its settings as they come. Argument: the port of one node on the
+// Tests a cluster through ioredis with its default settings. Argument: the port of one node on the
 // loopback interface.
 
 const assert = require("node:assert");
@@ -10,7 +10,7 @@ const KEYS = 1000;
 const numbers = (count) => Array.from({ length: count }, (_, n) => n);
 const connect = (options) => new Redis.Cluster([{ host: "127.0.0.1", port: PORT }], options);
 
-async function shape(cluster) {
+async function topology(cluster) {
   assert.strictEqual(cluster.nodes("master").length, 3);
   assert.strictEqual(cluster.nodes("slave").length, 3);
   for (const node of cluster.nodes("all")) {
@@ -42,29 +42,29 @@ async function pipelines(cluster) {
   for (const n of numbers(50)) {
     const pipeline = cluster.pipeline();
     numbers(20).forEach((k) => pipeline.set(`{p:${n}}${k}`, k).incr(`{p:${n}}${k}`));
-    const answers = await pipeline.exec();
-    assert.strictEqual(answers.length, 40);
-    answers.forEach(([error, answer], k) => {
+    const replies = await pipeline.exec();
+    assert.strictEqual(replies.length, 40);
+    replies.forEach(([error, reply], k) => {
       assert.strictEqual(error, null);
-      assert.strictEqual(answer, k % 2 ? (k - 1) / 2 + 1 : "OK");
+      assert.strictEqual(reply, k % 2 ? (k - 1) / 2 + 1 : "OK");
     });
   }
 }
 
 async function transactions(cluster) {
   for (const n of numbers(50)) {
-    const answers = await cluster.multi().set(`{x:${n}}a`, 1).incr(`{x:${n}}a`).incrby(`{x:${n}}b`, 5).exec();
-    assert.deepStrictEqual(answers, [[null, "OK"], [null, 2], [null, 5]]);
+    const replies = await cluster.multi().set(`{x:${n}}a`, 1).incr(`{x:${n}}a`).incrby(`{x:${n}}b`, 5).exec();
+    assert.deepStrictEqual(replies, [[null, "OK"], [null, 2], [null, 5]]);
   }
 }
 
 async function replicas() {
   const cluster = connect({ scaleReads: "slave" });
   await cluster.set("r", "1");
-  const end = Date.now() + 20_000;
+  const deadline = Date.now() + 20_000;
   for (let n = 0; n < 20; n++) {
     while ((await cluster.get("r")) !== "1") {
-      assert.ok(Date.now() < end, "a replica has not what its primary has");
+      assert.ok(Date.now() < deadline, "the write did not reach the replica");
     }
   }
   await cluster.quit();
@@ -80,7 +80,7 @@ async function scans(cluster) {
   assert.strictEqual(found.size, KEYS);
 }
 
-async function publishes(cluster) {
+async function pubsub(cluster) {
   for (const [options, subscribe, publish, event] of [
     [{}, "subscribe", "publish", "message"],
     [{ shardedSubscribers: true }, "ssubscribe", "spublish", "smessage"],
@@ -97,8 +97,8 @@ async function publishes(cluster) {
 async function main() {
   const cluster = connect();
   await new Promise((resolve) => cluster.once("ready", resolve));
-  for (const part of [shape, strings, collections, pipelines, transactions, scans, publishes]) {
-    await part(cluster);
+  for (const check of [topology, strings, collections, pipelines, transactions, scans, pubsub]) {
+    await check(cluster);
   }
   await replicas();
   await cluster.quit();

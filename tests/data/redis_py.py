@@ -1,4 +1,4 @@
-"""Uses a server as programs written with redis-py do. Argument: the port on the loopback interface."""
+"""Tests a server through redis-py. Argument: the port on the loopback interface."""
 
 import sys
 import threading
@@ -11,19 +11,19 @@ MAJOR = int(redis.__version__.split(".")[0])
 
 
 def connect(protocol, **options):
-    # Before version 5 redis-py knew RESP2 alone; from 8 on RESP3 is the default.
+    # redis-py supports RESP3 since version 5 and defaults to it since version 8.
     if MAJOR >= 5:
         options["protocol"] = protocol
     return redis.Redis(port=PORT, socket_timeout=20, **options)
 
 
-def fails(kind, text, function, *args, **options):
+def assert_raises(kind, text, function, *args, **options):
     try:
         function(*args, **options)
     except kind as error:
         assert text in str(error), error
     else:
-        raise AssertionError(f"no {kind.__name__}: {text}")
+        raise AssertionError(f"expected {kind.__name__}: {text}")
 
 
 def strings(r):
@@ -40,7 +40,7 @@ def strings(r):
     big = b"x" * (1 << 20)
     assert r.set("big", big) and r.get("big") == big and r.strlen("big") == len(big)
     assert r.unlink("big") == 1 and r.delete("s", "nokey") == 1
-    fails(redis.ResponseError, "not an integer", r.incr, "t")
+    assert_raises(redis.ResponseError, "not an integer", r.incr, "t")
 
 
 def collections(r):
@@ -60,7 +60,7 @@ def collections(r):
     popped = [tuple(pair) for pair in r.zpopmin("z", 2)]
     assert popped == [(b"two", 2.5), (b"three", 3.0)]
     assert r.sort("x", alpha=True, desc=True) == [b"c", b"b", b"a"]
-    fails(redis.ResponseError, "WRONGTYPE", r.lpush, "h", "x")
+    assert_raises(redis.ResponseError, "WRONGTYPE", r.lpush, "h", "x")
 
 
 def pipelines(r):
@@ -68,13 +68,13 @@ def pipelines(r):
         for n in range(1000):
             pipe.set(f"p:{n}", n)
             pipe.get(f"p:{n}")
-        answers = pipe.execute()
-    assert answers[0::2] == [True] * 1000
-    assert answers[1::2] == [str(n).encode() for n in range(1000)]
+        replies = pipe.execute()
+    assert replies[0::2] == [True] * 1000
+    assert replies[1::2] == [str(n).encode() for n in range(1000)]
     with r.pipeline() as pipe:
-        answers = pipe.set("a", "x").lpush("a", "y").get("a").execute(raise_on_error=False)
-    assert answers[0] is True and answers[2] == b"x"
-    assert isinstance(answers[1], redis.ResponseError)
+        replies = pipe.set("a", "x").lpush("a", "y").get("a").execute(raise_on_error=False)
+    assert replies[0] is True and replies[2] == b"x"
+    assert isinstance(replies[1], redis.ResponseError)
 
 
 def transactions(r):
@@ -91,44 +91,44 @@ def transactions(r):
         r.set("balance", 1)
         pipe.multi()
         pipe.set("balance", 2)
-        fails(redis.WatchError, "", pipe.execute)
+        assert_raises(redis.WatchError, "", pipe.execute)
     assert r.get("balance") == b"1"
-    raised = r.transaction(lambda pipe: pipe.multi() or pipe.incr("balance"), "balance")
-    assert raised == [2]
+    incremented = r.transaction(lambda pipe: pipe.multi() or pipe.incr("balance"), "balance")
+    assert incremented == [2]
 
 
 def pubsub(r):
-    listener = r.pubsub(ignore_subscribe_messages=True)
-    listener.subscribe("news")
-    listener.psubscribe("n*")
+    subscriber = r.pubsub(ignore_subscribe_messages=True)
+    subscriber.subscribe("news")
+    subscriber.psubscribe("n*")
     for _ in range(2):
-        assert listener.get_message(timeout=5) is None
+        assert subscriber.get_message(timeout=5) is None
     assert r.publish("news", "hello") == 2
-    messages = [listener.get_message(timeout=5) for _ in range(2)]
+    messages = [subscriber.get_message(timeout=5) for _ in range(2)]
     assert [message["type"] for message in messages] == ["message", "pmessage"]
     assert all(message["data"] == b"hello" for message in messages)
     assert messages[1]["pattern"] == b"n*"
     assert r.pubsub_channels() == [b"news"] and r.pubsub_numpat() == 1
     assert [tuple(pair) for pair in r.pubsub_numsub("news")] == [(b"news", 1)]
-    listener.unsubscribe()
-    listener.punsubscribe()
-    listener.close()
+    subscriber.unsubscribe()
+    subscriber.punsubscribe()
+    subscriber.close()
 
 
 def blocking(r):
     assert r.blpop("empty", timeout=0.05 if MAJOR >= 5 else 1) is None
     threads = []
-    for function, key, give, expected in (
+    for function, key, produce, expected in (
         (r.blpop, "bl", lambda: r.rpush("bl", "x"), (b"bl", b"x")),
         (r.bzpopmin, "bz", lambda: r.zadd("bz", {"m": 1.5}), (b"bz", b"m", 1.5)),
     ):
-        giver = threading.Timer(0.05, give)
-        giver.start()
-        threads.append(giver)
+        producer = threading.Timer(0.05, produce)
+        producer.start()
+        threads.append(producer)
         assert tuple(function(key, timeout=10)) == expected
-    giver = threading.Timer(0.05, lambda: r.rpush("from", "x"))
-    giver.start()
-    threads.append(giver)
+    producer = threading.Timer(0.05, lambda: r.rpush("from", "x"))
+    producer.start()
+    threads.append(producer)
     assert r.blmove("from", "to", 10) == b"x"
     for thread in threads:
         thread.join()
@@ -164,10 +164,10 @@ def connections(r, protocol):
     named = connect(protocol, client_name="named", decode_responses=True, db=3)
     assert named.client_getname() == "named" and named.set("k", "ü") and named.get("k") == "ü"
     assert r.get("k") is None
-    mine = [client for client in named.client_list() if client["name"] == "named"]
-    assert len(mine) == 1 and mine[0]["db"] == "3"
-    # A connection that was killed is opened again.
-    assert r.client_kill_filter(_id=mine[0]["id"]) == 1
+    matching = [client for client in named.client_list() if client["name"] == "named"]
+    assert len(matching) == 1 and matching[0]["db"] == "3"
+    # The client reconnects after its connection is killed.
+    assert r.client_kill_filter(_id=matching[0]["id"]) == 1
     time.sleep(0.05)
     assert named.get("k") == "ü"
     named.flushdb()
@@ -196,8 +196,8 @@ def main():
     for protocol in (2, 3) if MAJOR >= 5 else (2,):
         r = connect(protocol)
         r.flushall()
-        for part in (strings, collections, pipelines, transactions, pubsub, blocking, scans, many_threads):
-            part(r)
+        for check in (strings, collections, pipelines, transactions, pubsub, blocking, scans, many_threads):
+            check(r)
         connections(r, protocol)
         administration(r)
         print(f"redis-py {redis.__version__}, RESP{protocol}")

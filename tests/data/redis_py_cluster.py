@@ -1,4 +1,4 @@
-"""Uses a cluster as programs written with redis-py do. Argument: the port of one node on the loopback interface."""
+"""Tests a cluster through redis-py. Argument: the port of one node on the loopback interface."""
 
 import sys
 import threading
@@ -13,23 +13,23 @@ KEYS = 1000
 
 
 def connect(protocol, **options):
-    # Before version 5 redis-py knew RESP2 alone; from 8 on RESP3 is the default.
+    # redis-py supports RESP3 since version 5 and defaults to it since version 8.
     if MAJOR >= 5:
         options["protocol"] = protocol
     nodes = [ClusterNode("127.0.0.1", PORT)]
     return RedisCluster(startup_nodes=nodes, socket_timeout=20, **options)
 
 
-def fails(kind, text, function, *args, **options):
+def assert_raises(kind, text, function, *args, **options):
     try:
         function(*args, **options)
     except kind as error:
         assert text in str(error), error
     else:
-        raise AssertionError(f"no {kind.__name__}: {text}")
+        raise AssertionError(f"expected {kind.__name__}: {text}")
 
 
-def shape(r):
+def topology(r):
     primaries, replicas = r.get_primaries(), r.get_replicas()
     assert len(primaries) == 3 and len(replicas) == 3, (primaries, replicas)
     assert r.ping(target_nodes=RedisCluster.ALL_NODES)
@@ -38,7 +38,7 @@ def shape(r):
         assert len(r.cluster_nodes()) == 6
     assert len(r.cluster_slots()) >= 3
     assert r.keyslot("foo{bar}x") == r.cluster_keyslot("foo{bar}x") == 5061
-    # The node that a key is looked for at is the one that has it.
+    # The client routes each key to the node that owns it.
     for n in range(50):
         r.set(f"at:{n}", n)
         owner = r.get_node_from_key(f"at:{n}")
@@ -54,7 +54,7 @@ def strings(r):
     assert r.mset_nonatomic({f"m:{n}": n for n in range(100)})
     assert r.mget_nonatomic([f"m:{n}" for n in range(100)]) == [str(n).encode() for n in range(100)]
     assert r.mset({"{t}a": 1, "{t}b": 2}) and r.mget("{t}a", "{t}b") == [b"1", b"2"]
-    fails(redis.exceptions.RedisClusterException, "must map to the same", r.mset, {"a": 1, "b": 2})
+    assert_raises(redis.exceptions.RedisClusterException, "must map to the same", r.mset, {"a": 1, "b": 2})
     assert r.dbsize(target_nodes=RedisCluster.PRIMARIES) > KEYS
     assert r.delete("m:0", "m:1", "m:2", "no") == 3 and r.exists("m:3", "m:4", "no") == 2
 
@@ -65,7 +65,7 @@ def collections(r):
     assert r.sadd("{u}1", 1, 2) == 2 and r.sadd("{u}2", 2, 3) == 2
     assert r.sinter("{u}1", "{u}2") == {b"2"} and r.sunionstore("{u}3", "{u}1", "{u}2") == 3
     assert r.zadd("z", {"a": 1, "b": 2}) == 2
-    # Lists or tuples, by version and protocol.
+    # Pairs are lists or tuples, depending on the version and protocol.
     assert list(map(tuple, r.zrange("z", 0, -1, withscores=True))) == [(b"a", 1.0), (b"b", 2.0)]
 
 
@@ -73,16 +73,16 @@ def pipelines(r):
     with r.pipeline() as pipe:
         for n in range(KEYS):
             pipe.set(f"p:{n}", n).incr(f"p:{n}")
-        answers = pipe.execute()
-    assert len(answers) == 2 * KEYS and answers[1::2] == list(range(1, KEYS + 1))
+        replies = pipe.execute()
+    assert len(replies) == 2 * KEYS and replies[1::2] == list(range(1, KEYS + 1))
     with r.pipeline() as pipe:
         pipe.set("text", "x").incr("text")
-        answers = pipe.execute(raise_on_error=False)
-    assert answers[0] is True and isinstance(answers[1], redis.ResponseError)
+        replies = pipe.execute(raise_on_error=False)
+    assert replies[0] is True and isinstance(replies[1], redis.ResponseError)
 
 
 def transactions(r):
-    """Of one slot, with the plain client of its node: RedisCluster of these versions has none."""
+    """Runs single-slot transactions on a direct connection, since RedisCluster lacks them in these versions."""
     owner = r.get_node_from_key("{tx}")
     node = redis.Redis(host=owner.host, port=owner.port)
     with node.pipeline(transaction=True) as pipe:
@@ -93,22 +93,22 @@ def transactions(r):
         node.set("{tx}a", 9)
         pipe.multi()
         pipe.get("{tx}a")
-        fails(redis.WatchError, "", pipe.execute)
-    elsewhere = next(f"e{n}" for n in range(100) if r.get_node_from_key(f"e{n}") != owner)
+        assert_raises(redis.WatchError, "", pipe.execute)
+    foreign_key = next(f"e{n}" for n in range(100) if r.get_node_from_key(f"e{n}") != owner)
     with node.pipeline(transaction=True) as pipe:
-        pipe.set(elsewhere, 1)
-        fails(redis.ResponseError, " 127.0.0.1:", pipe.execute)
+        pipe.set(foreign_key, 1)
+        assert_raises(redis.ResponseError, " 127.0.0.1:", pipe.execute)
     node.close()
 
 
 def replicas(protocol):
-    reading = connect(protocol, read_from_replicas=True)
-    assert reading.set("r", "1")
+    reader = connect(protocol, read_from_replicas=True)
+    assert reader.set("r", "1")
     for _ in range(20):
         deadline = time.monotonic() + 20
-        while reading.get("r") != b"1":
-            assert time.monotonic() < deadline, "a replica has not what its primary has"
-    reading.close()
+        while reader.get("r") != b"1":
+            assert time.monotonic() < deadline, "the write did not reach the replica"
+    reader.close()
 
 
 def scans(r):
@@ -117,7 +117,7 @@ def scans(r):
     assert len(r.keys("s:*", target_nodes=RedisCluster.PRIMARIES)) == KEYS
 
 
-def publishes(r):
+def pubsub(r):
     subscriber = r.pubsub()
     subscriber.subscribe("channel")
     assert subscriber.get_message(timeout=20)["type"] == "subscribe"
@@ -146,8 +146,8 @@ def main():
     for protocol in (2, 3) if MAJOR >= 5 else (2,):
         r = connect(protocol)
         r.flushall(target_nodes=RedisCluster.PRIMARIES)
-        for part in (shape, strings, collections, pipelines, transactions, scans, publishes, many_threads):
-            part(r)
+        for check in (topology, strings, collections, pipelines, transactions, scans, pubsub, many_threads):
+            check(r)
         replicas(protocol)
         r.close()
         print(f"redis-py {redis.__version__}, RESP{protocol}")

@@ -1,4 +1,4 @@
-// Speaks TLS with a server as programs written with ioredis do. Arguments: the port, then the files of the authority, the
+// Tests TLS through ioredis. Arguments: the port, then the paths of the CA certificate, the
 // client's certificate and its key.
 
 const fs = require("fs");
@@ -12,7 +12,7 @@ async function main() {
   const redis = new Redis({ host: "localhost", port: Number(port), tls });
   const long = "x".repeat(1_000_000);
   await redis.set("k", long);
-  if ((await redis.get("k")) !== long) throw new Error("another value");
+  if ((await redis.get("k")) !== long) throw new Error("GET returned the wrong value");
   const counts = await Promise.all(Array.from({ length: 1000 }, () => redis.incr("n")));
   if (counts[999] !== 1000) throw new Error(`counted ${counts[999]}`);
   await redis.quit();

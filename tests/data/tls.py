@@ -1,4 +1,4 @@
-"""Speaks TLS with a server as programs written with redis-py do. Arguments: the port, then the files of the authority, the
+"""Tests TLS through redis-py. Arguments: the port, then the paths of the CA certificate, the
 client's certificate and its key."""
 
 import sys

@@ -1,5 +1,5 @@
 // BullMQ: 1,000 jobs for two workers; delayed, repeated and failing ones; a parent that waits for its children. Arguments: the
-// port of a node on the loopback interface, and "cluster" if it is one of a cluster.
+// port of a node on the loopback interface, and "cluster" for cluster mode.
 
 const assert = require('node:assert');
 const Redis = require('ioredis');
@@ -28,26 +28,26 @@ async function main() {
   };
   const workers = [0, 1].map(() => new Worker('jobs', work, { ...options, concurrency: 20 }));
   const completed = new Set();
-  const everything = new Promise((resolve) => {
+  const allCompleted = new Promise((resolve) => {
     for (const worker of workers) {
       worker.on('completed', (job, result) => {
         if (job.name !== 'plain') return;
         assert.strictEqual(result, job.data.n * 2);
-        assert(!completed.has(job.id), 'no job is done twice');
+        assert(!completed.has(job.id), 'job completed twice');
         completed.add(job.id);
         if (completed.size === JOBS) resolve();
       });
     }
   });
   await queue.addBulk(Array.from({ length: JOBS }, (_, n) => ({ name: 'plain', data: { n } })));
-  await everything;
+  await allCompleted;
 
-  const began = Date.now();
+  const startedAt = Date.now();
   const delayed = await queue.add('delayed', { n: 1 }, { delay: 300 });
   assert.strictEqual(await delayed.waitUntilFinished(events), 2);
-  assert(Date.now() - began >= 300, 'it waits');
-  const tries = { attempts: 3, backoff: { type: 'fixed', delay: 50 } };
-  const retried = await queue.add('fails twice', { n: 2 }, tries);
+  assert(Date.now() - startedAt >= 300, 'delayed job ran early');
+  const retryOptions = { attempts: 3, backoff: { type: 'fixed', delay: 50 } };
+  const retried = await queue.add('fails twice', { n: 2 }, retryOptions);
   assert.strictEqual(await retried.waitUntilFinished(events), 4);
   assert.strictEqual(runs.get('fails twice'), 3);
   const failing = await queue.add('fails', { n: 3 });

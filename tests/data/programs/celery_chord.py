@@ -1,4 +1,4 @@
-"""Celery: a chord, a task that is tried again, one that is delayed; broker and results on one server.
+"""Celery: a chord, a retried task and a delayed task, with one server as broker and result backend.
 
 Argument: the port of a node on the loopback interface.
 """
@@ -12,7 +12,7 @@ from celery.contrib.testing.worker import start_worker
 url = f"redis://127.0.0.1:{sys.argv[1]}/0"
 app = Celery("programs", broker=url, backend=url)
 app.conf.update(broker_connection_retry_on_startup=True, task_always_eager=False)
-tries = []
+attempts = []
 
 
 @app.task
@@ -26,18 +26,18 @@ def total(numbers):
 
 
 @app.task(bind=True, max_retries=3)
-def second_time(self):
-    tries.append(1)
-    if len(tries) < 2:
+def succeeds_on_retry(self):
+    attempts.append(1)
+    if len(attempts) < 2:
         raise self.retry(countdown=0.1)
-    return len(tries)
+    return len(attempts)
 
 
 def main():
     with start_worker(app, pool="threads", concurrency=4, perform_ping_check=False, loglevel="error"):
         assert chord(double.s(n) for n in range(20))(total.s()).get(timeout=60) == 380
         assert group(double.s(n) for n in range(100))().get(timeout=60) == [2 * n for n in range(100)]
-        assert second_time.delay().get(timeout=60) == 2
+        assert succeeds_on_retry.delay().get(timeout=60) == 2
         assert double.apply_async((4,), countdown=0.2, priority=3).get(timeout=60) == 8
 
 

@@ -1,6 +1,6 @@
-// A consumer group whose consumer is killed while it works: two others go on, and each takes a part of what it had begun.
-// Arguments: the port of a node on the loopback interface, and "cluster" if it is one of a cluster. The process starts itself once
-// more as the consumer that is killed.
+// Kills one consumer of a group in mid-batch; two other consumers claim its pending entries and finish the stream.
+// Arguments: the port of a node on the loopback interface, and "cluster" for cluster mode. The script forks itself
+// to run the consumer that is killed.
 
 const assert = require('node:assert');
 const { fork } = require('node:child_process');
@@ -16,11 +16,11 @@ const GROUP = 'shipping';
 const ENTRIES = 1000;
 const BATCH = 50;
 // The victim dies in the middle of its third batch.
-const LAST_OF_VICTIM = 2 * BATCH + 20;
-// An entry that nobody has touched for so long may be taken by others.
+const KILL_AFTER = 2 * BATCH + 20;
+// Minimum idle time before another consumer may claim a pending entry.
 const IDLE_MS = 100;
 
-// What is shipped is counted together with its acknowledgement, and only with the first one.
+// Acknowledges an entry and counts it atomically. Only the first acknowledgement counts.
 const SHIP = `
   if redis.call("XACK", KEYS[1], ARGV[1], ARGV[2]) == 1 then
     return redis.call("HINCRBY", KEYS[2], ARGV[3], 1)
@@ -40,7 +40,7 @@ async function victim() {
   let shipped = 0;
   for (;;) {
     for (const entry of await read(redis, 'victim')) {
-      if (shipped === LAST_OF_VICTIM) {
+      if (shipped === KILL_AFTER) {
         process.send('busy');
         await new Promise(() => setInterval(() => {}, 1000));
       }
@@ -50,19 +50,19 @@ async function victim() {
   }
 }
 
-// Reads what is new and takes over what is left alone, until everything is shipped. On a busy machine that may be something that the
-// other one still has: it is counted once all the same.
-async function work(name, takeOver) {
+// Reads new entries and claims idle ones until all are shipped. On a loaded host this may claim an entry that the other
+// consumer is still processing; it is counted only once.
+async function work(name, claimIdle) {
   const redis = connect();
-  const taken = [];
+  const claimed = [];
   while ((await redis.hlen(SHIPPED)) < ENTRIES) {
     for (const entry of await read(redis, name)) await ship(redis, entry);
-    for (const entry of await takeOver(redis, name)) {
-      taken.push(entry[0]);
+    for (const entry of await claimIdle(redis, name)) {
+      claimed.push(entry[0]);
       await ship(redis, entry);
     }
   }
-  return taken;
+  return claimed;
 }
 
 async function claim(redis, name) {
@@ -84,19 +84,19 @@ async function main() {
   await Promise.all(numbers.map((number) => redis.xadd(ORDERS, '*', 'number', number)));
 
   const child = fork(__filename, [port, cluster ?? '', 'victim']);
-  const ended = new Promise((resolve) => child.once('exit', (_, signal) => resolve(signal)));
+  const exited = new Promise((resolve) => child.once('exit', (_, signal) => resolve(signal)));
   await Promise.race([
     new Promise((resolve) => child.once('message', resolve)),
-    ended.then((signal) => assert.fail(`the victim ended by itself: ${signal}`)),
+    exited.then((signal) => assert.fail(`the victim exited unexpectedly: ${signal}`)),
   ]);
   process.kill(child.pid, 'SIGKILL');
-  assert.strictEqual(await ended, 'SIGKILL');
-  const left = await redis.xpending(ORDERS, GROUP, '-', '+', ENTRIES, 'victim');
-  assert.strictEqual(left.length, 3 * BATCH - LAST_OF_VICTIM);
-  assert(left.every(([, , , deliveries]) => deliveries === 1));
+  assert.strictEqual(await exited, 'SIGKILL');
+  const pending = await redis.xpending(ORDERS, GROUP, '-', '+', ENTRIES, 'victim');
+  assert.strictEqual(pending.length, 3 * BATCH - KILL_AFTER);
+  assert(pending.every(([, , , deliveries]) => deliveries === 1));
 
-  const taken = (await Promise.all([work('claims', claim), work('claims too', autoclaim)])).flat();
-  assert(left.every(([id]) => taken.includes(id)));
+  const claimed = (await Promise.all([work('claims', claim), work('claims too', autoclaim)])).flat();
+  assert(pending.every(([id]) => claimed.includes(id)));
   const shipped = await redis.hgetall(SHIPPED);
   assert.deepStrictEqual(shipped, Object.fromEntries(numbers.map((number) => [number, '1'])));
   assert.deepStrictEqual(await redis.xpending(ORDERS, GROUP), [0, null, null, null]);

@@ -1,5 +1,5 @@
-// Locks as Laravel's cache takes them: SET with EX and NX, SETNX for one that never ends, and scripts by which only the owner
-// lets go or goes on. Arguments: the port of a node on the loopback interface, and "cluster" if it is one of a cluster.
+// Mimics Laravel's cache locks: SET EX NX, SETNX for locks without a TTL, and scripts that let only the owner release or
+// refresh a lock. Arguments: the port of a node on the loopback interface, and "cluster" for cluster mode.
 
 const assert = require('node:assert');
 const { randomBytes } = require('node:crypto');
@@ -16,7 +16,7 @@ const IF_OWNED = (command) => `
 const RELEASE = IF_OWNED('"del", KEYS[1]');
 const REFRESH = IF_OWNED('"expire", KEYS[1], ARGV[2]');
 
-const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 class Lock {
   constructor(name, seconds, owner = randomBytes(8).toString('hex')) {
@@ -39,38 +39,38 @@ class Lock {
   }
 
   async block(seconds) {
-    const end = Date.now() + 1000 * seconds;
+    const deadline = Date.now() + 1000 * seconds;
     while (!(await this.acquire())) {
-      if (Date.now() >= end) throw new Error('lock timeout');
-      await pause(5);
+      if (Date.now() >= deadline) throw new Error('lock timeout');
+      await sleep(5);
     }
   }
 }
 
-async function owners() {
+async function ownership() {
   const [mine, other] = [new Lock('report', 60), new Lock('report', 60)];
   assert(await mine.acquire());
-  assert(!(await other.acquire()), 'it is taken');
-  assert(!(await mine.acquire()), 'by its owner too');
+  assert(!(await other.acquire()), 'a held lock cannot be acquired');
+  assert(!(await mine.acquire()), 'the lock is not reentrant');
   await assert.rejects(other.block(0.05), /lock timeout/);
-  assert(!(await other.release()), 'who does not own it cannot let it go');
+  assert(!(await other.release()), 'only the owner can release the lock');
   assert(!(await other.refresh(1000)));
   assert((await redis.ttl(mine.key)) <= 60);
   assert(await mine.refresh(1000));
   assert((await redis.ttl(mine.key)) > 60);
-  // A job that was queued lets go of what the request has taken.
+  // A queued job releases the lock that the request acquired, using the same owner token.
   assert(await new Lock('report', 60, mine.owner).release());
-  assert(!(await mine.release()), 'once');
+  assert(!(await mine.release()), 'a lock can be released only once');
   assert(await other.acquire());
   await redis.del(other.key);
-  assert(await mine.acquire(), 'it was let go by force');
+  assert(await mine.acquire(), 'a force-released lock can be acquired');
 }
 
-async function ends() {
+async function expiry() {
   const [short, next] = [new Lock('short', 1), new Lock('short', 10)];
   assert(await short.acquire());
   await next.block(30);
-  assert(!(await short.release()), 'it belongs to the next one');
+  assert(!(await short.release()), 'an expired owner cannot release the lock');
   assert.strictEqual(await redis.get(next.key), next.owner);
 
   const endless = new Lock('endless', 0);
@@ -80,28 +80,28 @@ async function ends() {
   assert(await endless.release());
 }
 
-// Whoever is inside reads a number and writes the next one in two steps.
-async function crowd() {
+// The critical section is a non-atomic increment, which loses updates unless the lock is exclusive.
+async function contention() {
   const CLIENTS = 20;
-  const TURNS = 10;
-  let inside = 0;
+  const ROUNDS = 10;
+  let holders = 0;
   const enter = async () => {
-    for (let turn = 0; turn < TURNS; turn += 1) {
+    for (let round = 0; round < ROUNDS; round += 1) {
       const lock = new Lock('counter', 60);
       await lock.block(60);
-      inside += 1;
-      assert.strictEqual(inside, 1, 'one at a time');
+      holders += 1;
+      assert.strictEqual(holders, 1, 'the lock must be exclusive');
       const count = Number(await redis.get('count'));
       await redis.set('count', count + 1);
-      inside -= 1;
+      holders -= 1;
       assert(await lock.release());
     }
   };
   await Promise.all(Array.from({ length: CLIENTS }, enter));
-  assert.strictEqual(Number(await redis.get('count')), CLIENTS * TURNS);
+  assert.strictEqual(Number(await redis.get('count')), CLIENTS * ROUNDS);
 }
 
-Promise.all([owners(), ends(), crowd()]).then(
+Promise.all([ownership(), expiry(), contention()]).then(
   () => {
     console.log('all went well');
     process.exit();

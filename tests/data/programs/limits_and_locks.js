@@ -13,8 +13,8 @@ const redis = new Redis(Number(process.argv[2]));
 
 async function limits() {
   const limiter = new RateLimiterRedis({ storeClient: redis, points: 5, duration: 60, keyPrefix: 'limit' });
-  const answers = await Promise.allSettled(Array.from({ length: 8 }, () => limiter.consume('somebody')));
-  const allowed = answers.filter((answer) => answer.status === 'fulfilled');
+  const results = await Promise.allSettled(Array.from({ length: 8 }, () => limiter.consume('somebody')));
+  const allowed = results.filter((result) => result.status === 'fulfilled');
   assert.strictEqual(allowed.length, 5);
   await limiter.delete('somebody');
   await limiter.consume('somebody', 5);
@@ -23,24 +23,24 @@ async function limits() {
 
 async function locks() {
   const redlock = new Redlock([redis], { retryCount: 100, retryDelay: 10 });
-  let inside = 0;
+  let holders = 0;
   let total = 0;
   const enter = () =>
     redlock.using(['resource'], 2000, async () => {
-      inside += 1;
-      assert.strictEqual(inside, 1, 'one at a time');
+      holders += 1;
+      assert.strictEqual(holders, 1, 'the lock must be exclusive');
       await new Promise((resolve) => setTimeout(resolve, 5));
-      inside -= 1;
+      holders -= 1;
       total += 1;
     });
   await Promise.all(Array.from({ length: 10 }, enter));
   assert.strictEqual(total, 10);
   const lock = await redlock.acquire(['other'], 500);
-  const longer = await lock.extend(2000);
-  const impatient = new Redlock([redis], { retryCount: 0 });
-  await assert.rejects(impatient.acquire(['other'], 500));
-  await longer.release();
-  await (await impatient.acquire(['other'], 500)).release();
+  const extended = await lock.extend(2000);
+  const noRetry = new Redlock([redis], { retryCount: 0 });
+  await assert.rejects(noRetry.acquire(['other'], 500));
+  await extended.release();
+  await (await noRetry.acquire(['other'], 500)).release();
 }
 
 async function sockets() {
@@ -54,11 +54,11 @@ async function sockets() {
   );
   const clients = servers.map(({ port }) => io(`http://127.0.0.1:${port}`, { transports: ['websocket'] }));
   await Promise.all(clients.map((client) => new Promise((resolve) => client.on('connect', resolve))));
-  const heard = clients.map((client) => new Promise((resolve) => client.on('news', resolve)));
-  // The adapter begins to read with its first answer from the server.
-  const speak = setInterval(() => servers[0].server.emit('news', 'hello'), 50);
-  assert.deepStrictEqual(await Promise.all(heard), ['hello', 'hello']);
-  clearInterval(speak);
+  const received = clients.map((client) => new Promise((resolve) => client.on('news', resolve)));
+  // Emit repeatedly: the adapter starts reading only after its first reply from the server.
+  const emitTimer = setInterval(() => servers[0].server.emit('news', 'hello'), 50);
+  assert.deepStrictEqual(await Promise.all(received), ['hello', 'hello']);
+  clearInterval(emitTimer);
   clients.forEach((client) => client.disconnect());
 }
 

@@ -1,4 +1,4 @@
-"""RQ: jobs, a failing one, dependent ones, and its scheduler; locks of redis-py and Django's cache beside it.
+"""RQ: plain, failing, dependent and scheduled jobs. Also covers redis-py locks and Django's cache.
 
 Argument: the port of a node on the loopback interface.
 """
@@ -22,36 +22,36 @@ server = redis.Redis(port=port)
 def jobs():
     queue = Queue(connection=server)
     doubled = [queue.enqueue(operator.mul, n, 2) for n in range(50)]
-    after = queue.enqueue(operator.add, 1, 2, depends_on=doubled)
+    dependent = queue.enqueue(operator.add, 1, 2, depends_on=doubled)
     failing = queue.enqueue(operator.truediv, 1, 0)
-    later = queue.enqueue_in(datetime.timedelta(seconds=1), operator.add, 3, 4)
+    scheduled = queue.enqueue_in(datetime.timedelta(seconds=1), operator.add, 3, 4)
     SimpleWorker([queue], connection=server).work(burst=True, logging_level="CRITICAL")
     assert [job.return_value() for job in doubled] == [2 * n for n in range(50)]
-    assert after.return_value() == 3
+    assert dependent.return_value() == 3
     assert failing.get_status() == JobStatus.FAILED
-    assert later.get_status() == JobStatus.SCHEDULED
+    assert scheduled.get_status() == JobStatus.SCHEDULED
     worker = SimpleWorker([queue], connection=server)
-    timer = threading.Thread(target=wait_and_stop, args=(later,))
+    timer = threading.Thread(target=wait_until_finished, args=(scheduled,))
     timer.start()
     worker.work(with_scheduler=True, burst=False, logging_level="CRITICAL", max_jobs=1)
     timer.join()
-    assert later.return_value() == 7
+    assert scheduled.return_value() == 7
 
 
-def wait_and_stop(job):
+def wait_until_finished(job):
     while job.get_status(refresh=True) != JobStatus.FINISHED:
         threading.Event().wait(0.05)
 
 
 def locks():
-    inside, total = [0], [0]
+    holders, total = [0], [0]
 
     def enter():
         with redis.Redis(port=port).lock("lock", timeout=10, sleep=0.005):
-            inside[0] += 1
-            assert inside[0] == 1
+            holders[0] += 1
+            assert holders[0] == 1
             total[0] += 1
-            inside[0] -= 1
+            holders[0] -= 1
 
     threads = [threading.Thread(target=enter) for _ in range(10)]
     [thread.start() for thread in threads]

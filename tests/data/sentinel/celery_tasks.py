@@ -1,7 +1,7 @@
-"""Has numbers written to a set by tasks of Celery, and says each whose task is done.
+"""Adds numbers to a set through Celery tasks, and prints each number once its task has completed.
 
-Arguments: the key, the ports of the Sentinels on the loopback interface. Broker and results are found by Sentinel. A task whose
-result does not come is sent again: what was on its way between broker and worker when their primary ended is nobody's any more.
+Arguments: the key, the ports of the Sentinels on the loopback interface. Broker and result backend are discovered through Sentinel.
+A task that times out is resubmitted, because a message in flight from broker to worker is lost when the primary fails.
 """
 
 import os
@@ -15,21 +15,21 @@ from redis.retry import Retry
 
 KEY, *PORTS = sys.argv[1:]
 URL = ";".join(f"sentinel://127.0.0.1:{port}/0" for port in PORTS)
-TIMES = {"socket_timeout": 1, "socket_connect_timeout": 1}
-# By default a Sentinel that is gone is asked three times more, for seven seconds, before the next one is.
-ONCE = {**TIMES, "retry": Retry(NoBackoff(), 0)}
-PLACE = {"master_name": "mymaster", "sentinel_kwargs": ONCE, **TIMES}
+TIMEOUTS = {"socket_timeout": 1, "socket_connect_timeout": 1}
+# By default the client retries an unreachable Sentinel three times, for seven seconds, before it tries the next one.
+NO_RETRY = {**TIMEOUTS, "retry": Retry(NoBackoff(), 0)}
+TRANSPORT_OPTIONS = {"master_name": "mymaster", "sentinel_kwargs": NO_RETRY, **TIMEOUTS}
 if os.environ.get("CLIENT_DEFAULTS"):
-    PLACE = {"master_name": "mymaster"}
+    TRANSPORT_OPTIONS = {"master_name": "mymaster"}
 RESULT_TIMEOUT = 2
 PAUSE = 0.005
 
 app = Celery("writer", broker=URL, backend=URL)
 app.conf.update(
-    broker_transport_options=PLACE,
-    result_backend_transport_options=PLACE,
+    broker_transport_options=TRANSPORT_OPTIONS,
+    result_backend_transport_options=TRANSPORT_OPTIONS,
     broker_connection_retry_on_startup=True,
-    # The usual name may be that of the set.
+    # The default queue name could collide with the key of the set.
     task_default_queue="tasks",
 )
 

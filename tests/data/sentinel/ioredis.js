@@ -1,4 +1,4 @@
-// Writes numbers to a set as programs on ioredis do, and says each that is acknowledged. Arguments: the key, the ports of the
+// Adds numbers to a set through ioredis, and prints each acknowledged number. Arguments: the key, the ports of the
 // Sentinels on the loopback interface.
 
 const Redis = require('ioredis');

@@ -1,16 +1,16 @@
-// Writes numbers to a set as programs on node-redis do, and says each that is acknowledged. Arguments: the key, the ports of the
+// Adds numbers to a set through node-redis, and prints each acknowledged number. Arguments: the key, the ports of the
 // Sentinels on the loopback interface.
 
 const { createSentinel } = require('redis');
 const { setTimeout: sleep } = require('node:timers/promises');
 
 const [key, ...ports] = process.argv.slice(2);
-// A host that stands still closes nothing, whether it is the primary's or that of the Sentinel that is asked.
-const times = { connectTimeout: 1000, socketTimeout: 1000 };
+// A frozen host does not close its connections, so both primary and Sentinel connections need timeouts.
+const timeouts = { connectTimeout: 1000, socketTimeout: 1000 };
 const tuning = {
-  // Without a last attempt it waits for a dead primary for ever, if it has asked a Sentinel right after the death.
-  nodeClientOptions: { socket: { ...times, reconnectStrategy: (attempts) => (attempts < 3 ? 50 : false) } },
-  sentinelClientOptions: { socket: times },
+  // Without a retry limit, a client that queried a Sentinel right after the failure retries the dead primary forever.
+  nodeClientOptions: { socket: { ...timeouts, reconnectStrategy: (attempts) => (attempts < 3 ? 50 : false) } },
+  sentinelClientOptions: { socket: timeouts },
 };
 const sentinel = createSentinel({
   name: 'mymaster',

@@ -1,7 +1,7 @@
-"""Writes numbers to a set as programs on redis-py's Sentinel do, and says each that is acknowledged.
+"""Adds numbers to a set through redis-py's Sentinel client, and prints each acknowledged number.
 
-Arguments: "sync" or "asyncio", the key, the ports of the Sentinels on the loopback interface. A write that fails is tried again, as
-in every program that goes on; the connection finds its way by itself.
+Arguments: "sync" or "asyncio", the key, the ports of the Sentinels on the loopback interface. Failed writes are retried, as
+a long-running application would; the client rediscovers the primary.
 """
 
 import asyncio
@@ -18,17 +18,17 @@ from redis.retry import Retry
 
 KIND, KEY, *PORTS = sys.argv[1:]
 SENTINELS = [("127.0.0.1", int(port)) for port in PORTS]
-TIMES = {"socket_timeout": 1, "socket_connect_timeout": 1}
-# By default a Sentinel that is gone is asked three times more, for seven seconds, before the next one is.
-ONCE = {**TIMES, "retry": Retry(NoBackoff(), 0)}
-ONCE_ASYNC = {**TIMES, "retry": AsyncRetry(NoBackoff(), 0)}
+TIMEOUTS = {"socket_timeout": 1, "socket_connect_timeout": 1}
+# By default the client retries an unreachable Sentinel three times, for seven seconds, before it tries the next one.
+NO_RETRY = {**TIMEOUTS, "retry": Retry(NoBackoff(), 0)}
+NO_RETRY_ASYNC = {**TIMEOUTS, "retry": AsyncRetry(NoBackoff(), 0)}
 if os.environ.get("CLIENT_DEFAULTS"):
-    ONCE = ONCE_ASYNC = {}
+    NO_RETRY = NO_RETRY_ASYNC = {}
 PAUSE = 0.005
 
 
 def write_all():
-    primary = sentinel.Sentinel(SENTINELS, sentinel_kwargs=ONCE, **ONCE).master_for("mymaster")
+    primary = sentinel.Sentinel(SENTINELS, sentinel_kwargs=NO_RETRY, **NO_RETRY).master_for("mymaster")
     number = 0
     while True:
         try:
@@ -41,7 +41,7 @@ def write_all():
 
 
 async def write_all_async():
-    primary = async_redis.Sentinel(SENTINELS, sentinel_kwargs=ONCE_ASYNC, **ONCE_ASYNC).master_for("mymaster")
+    primary = async_redis.Sentinel(SENTINELS, sentinel_kwargs=NO_RETRY_ASYNC, **NO_RETRY_ASYNC).master_for("mymaster")
     number = 0
     while True:
         try:

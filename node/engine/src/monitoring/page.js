@@ -1,22 +1,22 @@
 'use strict';
 (() => {
-  const POLL_MS = 1000, PATIENCE_MS = 4000, SAMPLES = 300;
-  const BEHIND = 1 << 20; // Below this a replica is as good as up to date.
-  const find = (id) => document.getElementById(id);
-  const whole = new Intl.NumberFormat('en');
-  const short = new Intl.NumberFormat('en', { notation: 'compact', maximumFractionDigits: 1 });
-  const count = (n) => (n < 100000 ? whole : short).format(n);
-  const clock = (ms) => {
+  const POLL_MS = 1000, TIMEOUT_MS = 4000, SAMPLES = 300;
+  const LAG_WARNING_BYTES = 1 << 20; // A replica with less lag is shown as up to date.
+  const byId = (id) => document.getElementById(id);
+  const integerFormat = new Intl.NumberFormat('en');
+  const compactFormat = new Intl.NumberFormat('en', { notation: 'compact', maximumFractionDigits: 1 });
+  const formatCount = (n) => (n < 100000 ? integerFormat : compactFormat).format(n);
+  const formatTime = (ms) => {
     const at = new Date(ms), isToday = at.toDateString() === new Date().toDateString();
     const time = at.toLocaleTimeString('en-GB');
     return isToday ? time : `${at.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })} ${time}`;
   };
-  const size = (bytes) => {
+  const formatBytes = (bytes) => {
     let unit = 0, n = bytes;
     while (n >= 999.5 && unit < 5) { n /= 1024; unit += 1; }
     return `${n >= 99.5 || Number.isInteger(n) ? Math.round(n) : n.toFixed(1)} ${['B', 'KB', 'MB', 'GB', 'TB', 'PB'][unit]}`;
   };
-  const span = (ms) => {
+  const formatDuration = (ms) => {
     if (ms < 1) return `${Math.round(ms * 1000)} µs`;
     if (ms < 1000) return `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`;
     const s = ms / 1000;
@@ -24,191 +24,191 @@
     if (s < 7200) return `${Math.round(s / 60)} minutes`;
     return s < 172800 ? `${Math.round(s / 3600)} hours` : `${Math.round(s / 86400)} days`;
   };
-  const many = (n, one) => `${whole.format(n)} ${one}${n === 1 ? '' : 's'}`;
-  const place = (address) => (address.startsWith(':') ? location.hostname + address : address);
+  const pluralize = (n, noun) => `${integerFormat.format(n)} ${noun}${n === 1 ? '' : 's'}`;
+  const formatAddress = (address) => (address.startsWith(':') ? location.hostname + address : address);
 
-  /** What users have written becomes text, never markup: `append` makes text of strings. */
-  const make = (tag, name, ...children) => {
+  /** Creates an element. `append` inserts strings as text nodes, so user input is never parsed as HTML. */
+  const create = (tag, className, ...children) => {
     const element = document.createElement(tag);
-    if (name) element.className = name;
+    if (className) element.className = className;
     element.append(...children);
     return element;
   };
-  /** Draws a part only if it has changed: what somebody has marked there stays marked. */
-  const drawn = new Map();
-  const show = (id, data, draw) => {
+  /** Last data rendered in each section. Unchanged sections are skipped to preserve the user's text selection. */
+  const rendered = new Map();
+  const renderSection = (id, data, draw) => {
     const key = JSON.stringify(data);
-    if (drawn.get(id) === key) return;
-    drawn.set(id, key);
-    find(id).replaceChildren(...draw(data));
+    if (rendered.get(id) === key) return;
+    rendered.set(id, key);
+    byId(id).replaceChildren(...draw(data));
   };
 
-  const chart = (id, step, text) => {
-    const figure = find(id), svg = figure.querySelector('svg');
-    const part = (tag, name) => {
+  const chart = (id, roundUp, format) => {
+    const figure = byId(id), svg = figure.querySelector('svg');
+    const addShape = (tag, className) => {
       const element = document.createElementNS('http://www.w3.org/2000/svg', tag);
-      element.setAttribute('class', name);
+      element.setAttribute('class', className);
       svg.append(element);
       return element;
     };
-    const set = (element, values) => Object.entries(values).forEach(([key, value]) => element.setAttribute(key, value));
-    const lines = [0, 1, 2].map(() => [part('line', 'grid'), part('text', 'scale')]);
-    const [limitLine, area, curve] = [part('line', 'limit'), part('path', 'area'), part('path', 'curve')];
-    const [cursor, dot] = [part('line', 'cursor'), part('circle', 'dot')];
-    const [from, to] = [part('text', 'from'), part('text', 'to')];
+    const setAttributes = (element, values) => Object.entries(values).forEach(([key, value]) => element.setAttribute(key, value));
+    const lines = [0, 1, 2].map(() => [addShape('line', 'grid'), addShape('text', 'scale')]);
+    const [limitLine, area, curve] = [addShape('line', 'limit'), addShape('path', 'area'), addShape('path', 'curve')];
+    const [cursor, dot] = [addShape('line', 'cursor'), addShape('circle', 'dot')];
+    const [from, to] = [addShape('text', 'from'), addShape('text', 'to')];
     from.textContent = '5 minutes ago';
     to.textContent = 'now';
-    let values = [], limit = null, pointer = null, aside = '';
+    let values = [], limit = null, pointer = null, detail = '';
     const draw = () => {
-      const { width, height } = svg.getBoundingClientRect(), floor = height - 20, roof = 14;
-      const top = step(Math.max(1, ...values));
+      const { width, height } = svg.getBoundingClientRect(), plotBottom = height - 20, plotTop = 14;
+      const top = roundUp(Math.max(1, ...values));
       const x = (i) => ((i + SAMPLES - values.length) / (SAMPLES - 1)) * width;
-      const y = (value) => floor - (value / top) * (floor - roof);
+      const y = (value) => plotBottom - (value / top) * (plotBottom - plotTop);
       lines.forEach(([line, label], i) => {
         const value = (top * i) / 2;
-        set(line, { x1: 0, x2: width, y1: y(value), y2: y(value) });
-        set(label, { x: 0, y: y(value) - 4 });
-        label.textContent = i === 0 ? '' : text(value);
+        setAttributes(line, { x1: 0, x2: width, y1: y(value), y2: y(value) });
+        setAttributes(label, { x: 0, y: y(value) - 4 });
+        label.textContent = i === 0 ? '' : format(value);
       });
       const path = values.map((value, i) => `${i === 0 ? 'M' : 'L'}${x(i).toFixed(1)} ${y(value).toFixed(1)}`).join('');
-      set(curve, { d: path });
-      set(area, { d: path && `${path}L${width} ${floor}L${x(0).toFixed(1)} ${floor}Z` });
+      setAttributes(curve, { d: path });
+      setAttributes(area, { d: path && `${path}L${width} ${plotBottom}L${x(0).toFixed(1)} ${plotBottom}Z` });
       const hasLimit = limit !== null && limit <= top;
-      set(limitLine, { x1: 0, x2: hasLimit ? width : 0, y1: y(hasLimit ? limit : 0), y2: y(hasLimit ? limit : 0) });
-      set(from, { x: 0, y: height - 4 });
-      set(to, { x: width, y: height - 4, 'text-anchor': 'end' });
+      setAttributes(limitLine, { x1: 0, x2: hasLimit ? width : 0, y1: y(hasLimit ? limit : 0), y2: y(hasLimit ? limit : 0) });
+      setAttributes(from, { x: 0, y: height - 4 });
+      setAttributes(to, { x: width, y: height - 4, 'text-anchor': 'end' });
       const at = pointer === null ? values.length - 1 : Math.round((pointer / width) * (SAMPLES - 1)) - SAMPLES + values.length;
       const value = values[at];
-      const isThere = value !== undefined;
-      set(dot, { r: isThere ? 3 : 0, cx: isThere ? Math.min(x(at), width - 3) : 0, cy: isThere ? y(value) : 0 });
-      set(cursor, { x1: isThere ? x(at) : 0, x2: isThere ? x(at) : 0, y1: roof, y2: isThere && pointer !== null ? floor : roof });
-      figure.querySelector('.now').textContent = isThere ? text(value) : '–';
+      const hasValue = value !== undefined;
+      setAttributes(dot, { r: hasValue ? 3 : 0, cx: hasValue ? Math.min(x(at), width - 3) : 0, cy: hasValue ? y(value) : 0 });
+      setAttributes(cursor, { x1: hasValue ? x(at) : 0, x2: hasValue ? x(at) : 0, y1: plotTop, y2: hasValue && pointer !== null ? plotBottom : plotTop });
+      figure.querySelector('.now').textContent = hasValue ? format(value) : '–';
       const ago = values.length - 1 - at;
-      figure.querySelector('.aside').textContent = isThere && pointer !== null && ago > 0 ? `${span(ago * 1000)} ago` : aside;
+      figure.querySelector('.detail').textContent = hasValue && pointer !== null && ago > 0 ? `${formatDuration(ago * 1000)} ago` : detail;
     };
     svg.addEventListener('pointermove', (event) => { pointer = event.clientX - svg.getBoundingClientRect().left; draw(); });
     svg.addEventListener('pointerleave', () => { pointer = null; draw(); });
     new ResizeObserver(draw).observe(svg);
-    return (next, nextLimit, nextAside) => { [values, limit, aside] = [next, nextLimit, nextAside]; draw(); };
+    return (next, nextLimit, nextDetail) => { [values, limit, detail] = [next, nextLimit, nextDetail]; draw(); };
   };
-  /** The next round number, of those that halve well. */
-  const round = (base) => (max) => {
+  /** Rounds an axis maximum up to a value that also gives a readable midpoint label. */
+  const axisMax = (base) => (max) => {
     const unit = base ** Math.floor(Math.log(max) / Math.log(base));
     return [1, 2, 4, 6, 10, 20, 40, 60, 100, 200, 400, 600, base].map((n) => n * unit).find((top) => top >= max);
   };
-  const charts = { commands: chart('commands', round(10), count), memory: chart('memory', round(1024), size) };
+  const charts = { commands: chart('commands', axisMax(10), formatCount), memory: chart('memory', axisMax(1024), formatBytes) };
 
-  const standing = (member) => {
+  const memberStatus = (member) => {
     if (member.state === 'down') return ['bad', 'down'];
-    if (member.state === 'suspected') return ['bad', 'not heard'];
-    if (member.state === 'copying') return ['warn', 'copies all data'];
-    if (member.is_primary) return ['good', 'leads'];
-    if (member.lag === null) return ['good', 'follows'];
-    return member.lag < BEHIND ? ['good', 'up to date'] : ['warn', `${size(member.lag)} behind`];
+    if (member.state === 'suspected') return ['bad', 'unreachable'];
+    if (member.state === 'copying') return ['warn', 'in full resync'];
+    if (member.is_primary) return ['good', 'primary'];
+    if (member.lag === null) return ['good', 'replica'];
+    return member.lag < LAG_WARNING_BYTES ? ['good', 'up to date'] : ['warn', `${formatBytes(member.lag)} behind`];
   };
   const row = (member) => {
-    const [tone, words] = standing(member);
-    const name = make('b', '', place(member.address));
-    if (member.is_self) name.append(' ', make('i', '', 'this node'));
-    return make('div', member.is_primary ? 'member primary' : 'member', name, make('span', tone, words));
+    const [severity, label] = memberStatus(member);
+    const name = create('b', '', formatAddress(member.address));
+    if (member.is_self) name.append(' ', create('i', '', 'this node'));
+    return create('div', member.is_primary ? 'member primary' : 'member', name, create('span', severity, label));
   };
   const topology = ({ shards, witnesses }) => {
-    const title = (shard) => (shard.slots === null ? 'all keys' : shard.slots === 0 ? 'no slots' : many(shard.slots, 'slot'));
-    const cards = shards.map((shard) => make('div', shard.is_own && shards.length > 1 ? 'shard own' : 'shard', make('h3', '', title(shard)), ...shard.members.map(row)));
+    const title = (shard) => (shard.slots === null ? 'all keys' : shard.slots === 0 ? 'no slots' : pluralize(shard.slots, 'slot'));
+    const cards = shards.map((shard) => create('div', shard.is_own && shards.length > 1 ? 'shard own' : 'shard', create('h3', '', title(shard)), ...shard.members.map(row)));
     if (witnesses.length > 0) {
-      const votes = witnesses.map((witness) => row({ ...witness, is_primary: true }));
-      votes.forEach((vote) => { const last = vote.lastChild; if (last.textContent === 'leads') last.textContent = 'votes'; });
-      cards.push(make('div', 'shard', make('h3', '', 'witnesses, without data'), ...votes));
+      const rows = witnesses.map((witness) => row({ ...witness, is_primary: true }));
+      rows.forEach((element) => { const last = element.lastChild; if (last.textContent === 'primary') last.textContent = 'witness'; });
+      cards.push(create('div', 'shard', create('h3', '', 'witnesses (no data)'), ...rows));
     }
     return cards;
   };
   const summary = ({ node, ready, shards }) => {
     if (!ready.ok) return `Not ready: ${ready.reason}.`;
     const shard = shards.find((it) => it.is_own);
-    const me = shard && shard.members.find((it) => it.is_self);
-    if (!me) return 'A witness: it votes and holds no data.';
-    const group = node.group === null ? '' : ` the group ${node.group}`;
-    if (!me.is_primary) return `Follows ${place(shard.members[0].address)}${group && ` in${group}`}, ${standing(me)[1] === 'follows' ? 'its link is up' : standing(me)[1]}.`;
+    const ownNode = shard && shard.members.find((it) => it.is_self);
+    if (!ownNode) return 'Witness: takes part in Raft but stores no data.';
+    const group = node.group === null ? '' : ` in group ${node.group}`;
+    if (!ownNode.is_primary) return `Replica of ${formatAddress(shard.members[0].address)}${group}, ${memberStatus(ownNode)[1] === 'replica' ? 'link up' : memberStatus(ownNode)[1]}.`;
     const replicas = shard.members.filter((it) => !it.is_primary);
-    if (replicas.length === 0) return `Leads${group}. No replica follows: this is the only copy of its keys.`;
-    const late = replicas.filter((it) => standing(it)[0] !== 'good');
-    const follow = `${many(replicas.length, 'replica')} ${replicas.length === 1 ? 'follows' : 'follow'}`;
-    if (late.length === 0) return `Leads${group}. ${follow}, up to date.`;
-    return `Leads${group}. Of ${many(replicas.length, 'replica')}, ${late.map((it) => `${place(it.address)} ${it.state === 'copying' ? '' : 'is '}${standing(it)[1]}`).join(', ')}.`;
+    if (replicas.length === 0) return `Primary${group} with no replicas. This node holds the only copy of its data.`;
+    const unhealthy = replicas.filter((it) => memberStatus(it)[0] !== 'good');
+    const role = `Primary${group} with ${pluralize(replicas.length, 'replica')}`;
+    if (unhealthy.length === 0) return `${role}, up to date.`;
+    return `${role}: ${unhealthy.map((it) => `${formatAddress(it.address)} is ${memberStatus(it)[1]}`).join(', ')}.`;
   };
   const causes = {
-    automatic: 'the primary did not answer', planned: 'asked for by an operator', shutdown: 'the primary was about to end',
-    forced: 'forced by an operator', takeover: 'taken over without a vote',
+    automatic: 'primary unreachable', planned: 'planned switchover', shutdown: 'primary shutdown',
+    forced: 'forced by an operator', takeover: 'takeover without a quorum',
   };
-  const nothing = (words) => [make('li', 'nothing', words)];
-  const failovers = (list) => (list.length === 0 ? nothing('None since this node started.') : list.map((it) => make(
-    'li', '', make('time', '', clock(it.at_ms)),
-    make('span', 'what', `${place(it.from)} → ${place(it.to)}: ${causes[it.cause] || it.cause}`),
-    make('span', 'who', `took ${span(it.took_ms)}`),
+  const placeholder = (label) => [create('li', 'empty', label)];
+  const failovers = (list) => (list.length === 0 ? placeholder('None since this node started.') : list.map((it) => create(
+    'li', '', create('time', '', formatTime(it.at_ms)),
+    create('span', 'description', `${formatAddress(it.from)} → ${formatAddress(it.to)}: ${causes[it.cause] || it.cause}`),
+    create('span', 'meta', `took ${formatDuration(it.took_ms)}`),
   )));
-  const slow = (list) => (list.length === 0 ? nothing('None.') : list.map((it) => make(
-    'li', '', make('time', '', clock(it.at_s * 1000)), make('span', '', span(it.micros / 1000)),
-    make('code', '', it.command), make('span', 'who', it.name ? `${it.name} (${it.client})` : it.client),
+  const slow = (list) => (list.length === 0 ? placeholder('None.') : list.map((it) => create(
+    'li', '', create('time', '', formatTime(it.at_s * 1000)), create('span', '', formatDuration(it.micros / 1000)),
+    create('code', '', it.command), create('span', 'meta', it.name ? `${it.name} (${it.client})` : it.client),
   )));
-  const figures = ({ load, keys }) => {
-    const one = (name, value, note) => make('div', '', make('dt', '', name), make('dd', '', value, ...(note ? [' ', make('small', '', note)] : [])));
-    if (!load) return [one('Figures', 'none yet')];
+  const metrics = ({ load, keys }) => {
+    const metric = (name, value, note) => create('div', '', create('dt', '', name), create('dd', '', value, ...(note ? [' ', create('small', '', note)] : [])));
+    if (!load) return [metric('Metrics', 'not available yet')];
     return [
-      one('Keys', count(keys.all), keys.expiring > 0 ? `${count(keys.expiring)} expire` : ''),
-      one('Clients', count(load.clients), load.blocked > 0 ? `${count(load.blocked)} wait` : `of ${count(load.clients_max)}`),
-      one('Hits', load.hits === null ? '–' : `${(load.hits * 100).toFixed(1)} %`),
-      one('In', `${size(load.bytes_in)}/s`), one('Out', `${size(load.bytes_out)}/s`),
-      one('Evicted', count(keys.evicted), 'keys'), one('Errors', count(load.errors), 'replies'),
+      metric('Keys', formatCount(keys.all), keys.expiring > 0 ? `${formatCount(keys.expiring)} with TTL` : ''),
+      metric('Clients', formatCount(load.clients), load.blocked > 0 ? `${formatCount(load.blocked)} blocked` : `of ${formatCount(load.clients_max)}`),
+      metric('Hit rate', load.hits === null ? '–' : `${(load.hits * 100).toFixed(1)} %`),
+      metric('Network in', `${formatBytes(load.bytes_in)}/s`), metric('Network out', `${formatBytes(load.bytes_out)}/s`),
+      metric('Evicted', formatCount(keys.evicted), 'keys'), metric('Errors', formatCount(load.errors), 'replies'),
     ];
   };
 
-  const draw = (status) => {
+  const render = (status) => {
     const { node, memory, load, keys, history } = status;
-    const address = place(node.address);
+    const address = formatAddress(node.address);
     document.title = `${address} · Almandine`;
-    find('address').textContent = address;
-    find('version').textContent = node.version;
-    find('summary').textContent = summary(status);
-    find('summary').className = status.ready.ok ? '' : 'bad';
-    find('uptime').textContent = `Up for ${span(node.uptime_s * 1000)}`;
-    const peak = history.commands.length > 0 ? `peak ${count(Math.max(...history.commands))}` : '';
+    byId('address').textContent = address;
+    byId('version').textContent = node.version;
+    byId('summary').textContent = summary(status);
+    byId('summary').className = status.ready.ok ? '' : 'bad';
+    byId('uptime').textContent = `Up for ${formatDuration(node.uptime_s * 1000)}`;
+    const peak = history.commands.length > 0 ? `peak ${formatCount(Math.max(...history.commands))}` : '';
     charts.commands(history.commands, null, peak);
     const limit = memory && memory.limit;
-    charts.memory(history.memory, limit, memory ? (limit ? `of ${size(limit)}` : 'without a limit') : '');
-    show('figures', { load, keys }, figures);
-    find('topology').className = status.shards.length + status.witnesses.length > 1 ? '' : 'single';
-    show('topology', { shards: status.shards, witnesses: status.witnesses }, topology);
-    find('failovers-section').hidden = status.failovers === null;
-    show('failovers', status.failovers || [], failovers);
-    show('slow', status.slow, slow);
+    charts.memory(history.memory, limit, memory ? (limit ? `of ${formatBytes(limit)}` : 'no limit') : '');
+    renderSection('figures', { load, keys }, metrics);
+    byId('topology').className = status.shards.length + status.witnesses.length > 1 ? '' : 'single';
+    renderSection('topology', { shards: status.shards, witnesses: status.witnesses }, topology);
+    byId('failovers-section').hidden = status.failovers === null;
+    renderSection('failovers', status.failovers || [], failovers);
+    renderSection('slow', status.slow, slow);
   };
 
-  let heard = Date.now();
-  const say = (state, words) => {
+  let lastResponseAt = Date.now();
+  const setLinkState = (state, label) => {
     document.body.dataset.link = state;
-    if (find('link').textContent !== words) find('link').textContent = words;
+    if (byId('link').textContent !== label) byId('link').textContent = label;
   };
-  const ask = async () => {
+  const refresh = async () => {
     try {
-      const answer = await fetch('status.json', { signal: AbortSignal.timeout(PATIENCE_MS), cache: 'no-store' });
-      if (answer.status === 401 || answer.status === 403) {
-        say('lost', 'The node wants a password: reload the page');
+      const response = await fetch('status.json', { signal: AbortSignal.timeout(TIMEOUT_MS), cache: 'no-store' });
+      if (response.status === 401 || response.status === 403) {
+        setLinkState('lost', 'Authentication required: reload the page');
         return;
       }
-      if (!answer.ok) throw new Error(answer.statusText);
-      const status = await answer.json();
-      draw(status);
-      heard = Date.now();
+      if (!response.ok) throw new Error(response.statusText);
+      const status = await response.json();
+      render(status);
+      lastResponseAt = Date.now();
       const isBusy = status.age_ms !== null && status.age_ms > 3000;
-      say('live', isBusy ? `busy for ${span(status.age_ms)}` : 'live');
+      setLinkState('live', isBusy ? `busy for ${formatDuration(status.age_ms)}` : 'live');
     } catch (error) {
-      say('lost', `no answer since ${clock(heard)}, trying again`);
+      setLinkState('lost', `no response since ${formatTime(lastResponseAt)}, retrying`);
     }
   };
-  const follow = async () => {
-    if (!document.hidden) await ask();
-    setTimeout(follow, POLL_MS);
+  const poll = async () => {
+    if (!document.hidden) await refresh();
+    setTimeout(poll, POLL_MS);
   };
-  document.addEventListener('visibilitychange', () => { if (!document.hidden) ask(); });
-  follow();
+  document.addEventListener('visibilitychange', () => { if (!document.hidden) refresh(); });
+  poll();
 })();

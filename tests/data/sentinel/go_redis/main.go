@@ -1,4 +1,4 @@
-// Writes numbers to a set as programs on go-redis do, and says each that is acknowledged. Arguments: the key, the ports of the
+// Adds numbers to a set through go-redis, and prints each acknowledged number. Arguments: the key, the ports of the
 // Sentinels on the loopback interface.
 package main
 
@@ -21,8 +21,8 @@ func main() {
 	logging.Disable()
 	options := &redis.FailoverOptions{MasterName: "mymaster", SentinelAddrs: sentinels}
 	if os.Getenv("CLIENT_DEFAULTS") == "" {
-		// A host that stands still closes nothing. Its Sentinel is given up after two calls, each tried again so often, and all of
-		// that must fit into DialTimeout, which is five seconds: or else the same one is asked for ever.
+		// A frozen host does not close its connections. go-redis abandons a Sentinel after two calls, each retried MaxRetries times.
+		// All attempts must fit in DialTimeout (five seconds), or it queries the same Sentinel forever.
 		options.ReadTimeout = 500 * time.Millisecond
 		options.MaxRetries = 1
 	}
